@@ -29,7 +29,9 @@ pub use self::filter::{
     ConditionalFilter, Filter, FilterSettings, HeaderEdits, HeaderText, PathRewrite, Rewrite, same,
 };
 use self::given::Given;
-pub use self::health::{ActiveHealth, CheckOptions, Health, Outlier, Probe, Thresholds};
+pub use self::health::{
+    ActiveHealth, CheckOptions, Exclusivity, Health, Outlier, Probe, Thresholds,
+};
 use self::pool::{Home, Pool, UsedPools};
 pub use self::retry::{Retry, RetryBudget, RetryOn};
 pub use self::target::{NAME_OF_HOST, Scheme, Target, TargetAddress, VIA_FALLBACK};

@@ -203,7 +203,7 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
 
 /// What is unsafe about the rules of a file, all of which are equally old.
 fn hazards_of(rules: &FileRules) -> Vec<Hazard> {
-    let matters = |version: RuleVersion| version.protects || version.is_site;
+    let matters = |version: RuleVersion| version.may_be_unsafe() || version.is_site;
     if !rules.values().map(RuleVersion::newest).any(matters) {
         return Vec::new();
     }

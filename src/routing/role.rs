@@ -1,174 +1,284 @@
-//! Decides which target holds an exclusive role, such as that of a database's primary.
+//! Decides which member holds an exclusive role, such as that of a database's primary.
 //!
-//! A target that passes its health check only *claims* the role. An old primary claims it after a
-//! restart, a manual failover or a partition, and then loses the writes that it accepts. A
-//! [`ClaimHistory`] records how each claim began, and an [`Election`] chooses one claimant:
+//! A *member* is a target, an address of a name, or a region. Passing the health check only claims
+//! the role: an old primary passes too, and then loses the writes that it accepts. An [`Election`]
+//! moves the role when it sees a promotion, or when the holder stops passing and one plausible
+//! claimant remains. If it cannot tell, no member is used. It has no timers.
 //!
-//! - A target that was promoted from another role takes over.
-//! - Otherwise the holder keeps the role for as long as it claims it.
-//! - Without a holder, a claimant gets the role only if it is known to be the only one.
-//!
-//! Each node decides alone, from its own probes and the reports of relays.
+//! Each node decides alone, from the results in [`history`].
 
-use std::time::Duration;
+pub mod history;
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 use tradewind_model::moment::Moment;
 
-/// How long a holder may be down before a claimant that it had kept out takes over. That claimant
-/// is probably an old primary, so a brief failure of the holder must not send it any writes.
-pub const HOLDER_GRACE: Duration = Duration::from_secs(30);
+use self::history::CheckResult::{Error, Other, Pass, Silent, Unknown};
+use self::history::{CheckResult, Observation, Promotion};
 
-/// What a target's health check shows about its role.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Claim {
-    /// The check has no result yet.
-    #[default]
-    Unknown,
-    /// The target has been down since this moment.
-    Absent(Moment),
-    /// The target responds with another role.
-    OtherRole,
-    /// The target has claimed the role since this moment, without having been seen with another.
-    Asserted(Moment),
-    /// The target changed from another role to this one at this moment.
-    Promoted(Moment),
-}
-
-/// The result of one probe, as far as it concerns the role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoleProbe {
-    /// The probe passed.
-    Passed,
-    /// The target responded with another role, and the check is down.
-    OtherRole,
-    /// The response does not show a change of the role. The target is too busy to state it, or one
-    /// failure is not yet confirmed.
-    Inconclusive,
-    /// The target did not respond in time, which a lost packet can cause.
-    NoResponse,
-    /// The server refused the probe, or responded with an error. It may be restarting.
-    Failed,
-}
-
-/// The current claim of one target, and what is needed to follow it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ClaimHistory {
-    claim: Claim,
-    /// The time of the last result.
-    updated: Moment,
-    /// The probes in a row without a response.
-    silences: u32,
-    /// Whether a relay has already reported the current claim as a promotion.
-    was_reported_as_promoted: bool,
-}
-
-/// The holder of one exclusive role.
-#[derive(Clone, Copy, Debug, Default)]
+/// The state of one exclusive role. Its serialised form is a node's file `roles.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Election {
-    holder: Option<u64>,
-    /// The time of the latest promotion that has taken effect.
-    last_promotion: Moment,
+    /// Invariant: one of `members`.
+    holder: Option<String>,
+    is_holder_used: bool,
+    members: BTreeMap<String, Member>,
+    /// A digest of the health check that the results come from.
+    question: u64,
+    /// `None` if the rule says that the role is exclusive.
+    guess: Option<Guess>,
+    /// When the passing members last changed, or the holder lost the role.
+    #[serde(skip)]
+    changed: Moment,
 }
 
-impl Claim {
-    /// Since when the target has claimed the role, if it does.
-    pub fn since(self) -> Option<Moment> {
-        match self {
-            Claim::Asserted(since) | Claim::Promoted(since) => Some(since),
-            Claim::Unknown | Claim::Absent(_) | Claim::OtherRole => None,
-        }
-    }
+/// The members that may get traffic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InUse {
+    /// Only the holder.
+    Holder,
+    /// Every member that passes its check.
+    Passing,
+    /// None until the results of [`Election::awaited`] have arrived.
+    Undecided,
+    /// None until a result changes.
+    Nobody,
 }
 
-impl ClaimHistory {
-    /// The target's current claim.
-    pub fn claim(&self) -> Claim {
-        self.claim
-    }
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Member {
+    result: CheckResult,
+    /// Another member has taken the role from it, and it has not stated another role since.
+    is_former: bool,
+    /// It passes, and did not respond before.
+    is_returned: bool,
+    /// It has passed beside the holder while it was former or returned, so it is probably an old
+    /// primary.
+    is_rival: bool,
+    /// When `result` began.
+    #[serde(skip)]
+    since: Moment,
+    /// The last confirmation of `result` by the present check and process.
+    #[serde(skip)]
+    confirmed: Option<Observation>,
+}
 
-    /// The time of the last result.
-    pub fn updated(&self) -> Moment {
-        self.updated
-    }
-
-    /// Records a probe of this node. The target is down after `fall` probes without a response.
-    pub fn record_probe(&mut self, probe: RoleProbe, fall: u32, now: Moment) {
-        self.updated = now;
-        let is_silence = matches!(probe, RoleProbe::NoResponse | RoleProbe::Failed);
-        self.silences = if is_silence { self.silences.saturating_add(1) } else { 0 };
-
-        self.claim = match (probe, self.claim) {
-            (RoleProbe::Passed, Claim::OtherRole) => Claim::Promoted(now),
-            (RoleProbe::Passed, Claim::Unknown | Claim::Absent(_)) => Claim::Asserted(now),
-            (RoleProbe::OtherRole, _) => Claim::OtherRole,
-            // A replica that restarts may come back as an empty primary, which is not a promotion.
-            (RoleProbe::Failed, Claim::OtherRole) | (_, Claim::Unknown) => Claim::Absent(now),
-            (_, Claim::Absent(_)) => self.claim,
-            _ if self.silences >= fall => Claim::Absent(now),
-            _ => self.claim,
-        };
-    }
-
-    /// Records the claim that relays report. Its moment is ignored.
-    ///
-    /// A promotion applies only if this node saw the state before it. Otherwise a later one may
-    /// have replaced it.
-    pub fn record_report(&mut self, reported: Claim, now: Moment) {
-        let is_promoted = matches!(reported, Claim::Promoted(_));
-        let is_new_promotion = is_promoted && !self.was_reported_as_promoted;
-        self.was_reported_as_promoted =
-            is_promoted || self.was_reported_as_promoted && reported.since().is_some();
-        self.updated = now;
-
-        self.claim = match (reported, self.claim) {
-            (Claim::Unknown, _) | (Claim::Absent(_), Claim::Absent(_)) => self.claim,
-            (Claim::Absent(_), _) => Claim::Absent(now),
-            (Claim::OtherRole, _) => Claim::OtherRole,
-            (_, Claim::Unknown | Claim::Absent(_)) => Claim::Asserted(now),
-            _ if is_new_promotion => Claim::Promoted(now),
-            (_, Claim::OtherRole) => Claim::Asserted(now),
-            _ => self.claim,
-        };
-    }
+/// How a role is treated if its rule does not say whether it is exclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Guess {
+    Pending,
+    Shared,
+    Exclusive,
 }
 
 impl Election {
-    /// The identity of the target that holds the role. That target may be down.
-    pub fn holder(&self) -> Option<u64> {
-        self.holder
+    /// The member that holds the role. It may be down.
+    pub fn holder(&self) -> Option<&str> {
+        self.holder.as_deref()
     }
 
-    /// Chooses the holder from the identities and claims of all targets. Call it after each change
-    /// of a claim, and regularly while the holder is down.
-    pub fn review(&mut self, claims: &[(u64, Claim)], now: Moment) {
-        let promotions = claims.iter().filter_map(|(target, claim)| match claim {
-            Claim::Promoted(at) if *at > self.last_promotion => Some((*at, *target)),
-            _ => None,
-        });
-        if let Some((at, target)) = promotions.max() {
-            self.last_promotion = at;
-            self.holder = Some(target);
-            return;
+    /// The names of all members.
+    pub fn members(&self) -> impl Iterator<Item = &str> {
+        self.members.keys().map(String::as_str)
+    }
+
+    /// Which members may get traffic. Under a guess, a passing member is never refused for lack of
+    /// a holder, because the rule may be one for replicas.
+    pub fn in_use(&self) -> InUse {
+        if self.is_holder_used {
+            InUse::Holder
+        } else if self.guess.is_some() {
+            InUse::Passing
+        } else if self.awaited().is_empty() {
+            InUse::Nobody
+        } else {
+            InUse::Undecided
+        }
+    }
+
+    /// The members whose next result the election needs soon.
+    pub fn awaited(&self) -> Vec<&str> {
+        if let Some((name, holder)) = self.used_holder() {
+            let asked = holder.confirmed.unwrap_or_default().asked;
+            let has_new_claimant =
+                self.passing().any(|(other, it)| other != name && it.since > asked);
+            return Vec::from_iter(has_new_claimant.then_some(name));
         }
 
-        let claimants = claims.iter().filter_map(|(target, claim)| Some((*target, claim.since()?)));
-        let of_holder = claims.iter().find(|(target, _)| Some(*target) == self.holder);
-        let keeps_role = match of_holder.map(|(_, claim)| *claim) {
-            None | Some(Claim::OtherRole) => false,
-            Some(Claim::Absent(lost)) => {
-                now < lost + HOLDER_GRACE && claimants.clone().any(|(_, since)| since <= lost)
+        if self.plausible().is_empty() {
+            return Vec::new();
+        }
+        let outdated = self.members.iter().filter(|(_, it)| !it.is_newer_than(self.changed));
+        outdated.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Adapts the election to a version of its rule. `is_stated` means that the rule says that the
+    /// role is exclusive.
+    pub fn follow_rule(&mut self, question: u64, is_stated: bool) {
+        let first_guess = if self.holder.is_some() { Guess::Exclusive } else { Guess::Pending };
+        self.guess = (!is_stated).then_some(self.guess.unwrap_or(first_guess));
+
+        // The first result of an edited check is never a promotion.
+        if std::mem::replace(&mut self.question, question) != question {
+            for member in self.members.values_mut() {
+                member.result = if member.result == Pass { Pass } else { Unknown };
+                member.confirmed = None;
             }
-            Some(Claim::Unknown | Claim::Asserted(_) | Claim::Promoted(_)) => true,
-        };
-        if keeps_role {
+        }
+    }
+
+    /// What survives a restart: the holder, the former holders and the rivals, but no result.
+    pub fn restarted(&self) -> Election {
+        let kept = self.members.iter().filter_map(|(name, &Member { is_former, is_rival, .. })| {
+            let is_kept = is_former || is_rival || self.holder() == Some(name);
+            is_kept.then(|| (name.clone(), Member { is_former, is_rival, ..Member::default() }))
+        });
+
+        Election {
+            holder: self.holder.clone(),
+            members: kept.collect(),
+            guess: self.guess,
+            ..Election::default()
+        }
+    }
+
+    /// Chooses the holder. `servers` has the member and the latest result of every server. Call it
+    /// after each result, and after each change of the servers.
+    pub fn review<'s>(&mut self, servers: impl IntoIterator<Item = (&'s str, Observation)>) {
+        if self.guess == Some(Guess::Shared) {
             return;
         }
 
-        let are_all_known = claims.iter().all(|(_, claim)| *claim != Claim::Unknown);
-        self.holder = match Vec::from_iter(claimants)[..] {
-            [(only, _)] if are_all_known => Some(only),
-            _ => None,
+        let mut observed = BTreeMap::<&str, Observation>::new();
+        for (name, server) in servers {
+            observed.entry(name).and_modify(|it| *it = it.merge(server)).or_insert(server);
+        }
+        let promoted = self.record(&observed);
+
+        let candidates = if !promoted.is_empty() {
+            promoted
+        } else if let Some((name, _)) = self.used_holder().filter(|(_, it)| it.result == Pass) {
+            vec![name]
+        } else {
+            self.is_holder_used = false;
+            if !self.awaited().is_empty() {
+                return;
+            }
+            self.plausible()
         };
+
+        match candidates[..] {
+            [winner] => self.elect(winner.to_owned()),
+            [_, _, ..] if self.guess == Some(Guess::Pending) => {
+                *self = Election { guess: Some(Guess::Shared), ..Election::default() };
+            }
+            _ => self.is_holder_used = false,
+        }
+    }
+
+    /// Updates the members, and returns those that were promoted.
+    fn record<'s>(&mut self, observed: &BTreeMap<&'s str, Observation>) -> Vec<&'s str> {
+        let now = observed.values().map(|it| it.answered).fold(self.changed, Moment::max);
+
+        let claimants = self.passing().count();
+        self.members.retain(|name, _| observed.contains_key(name.as_str()));
+        let mut has_changed = self.passing().count() < claimants;
+
+        let mut promoted = Vec::new();
+        for (&name, &seen) in observed {
+            let member = self.members.entry(name.to_owned()).or_default();
+            if seen.result == Unknown {
+                continue;
+            }
+
+            // A first result shows no change, so it does not outdate those of the other members.
+            has_changed |=
+                member.result != Unknown && (member.result == Pass) != (seen.result == Pass);
+            if member.is_promoted_by(seen) {
+                promoted.push(name);
+            }
+            member.record(seen, now);
+        }
+
+        // A holder that is only down remains the holder.
+        let has_left =
+            |name: &mut String| self.members.get(name).is_none_or(|it| it.result == Other);
+        if self.holder.take_if(has_left).is_some() || has_changed {
+            self.changed = now;
+        }
+        promoted
+    }
+
+    fn elect(&mut self, winner: String) {
+        let confirmed = self.members[&winner].confirmed;
+        for (name, member) in &mut self.members {
+            if *name == winner {
+                (member.is_former, member.is_returned, member.is_rival) = (false, false, false);
+                continue;
+            }
+
+            // In a clean switchover, the holder passes no probe that begins after the other's first
+            // pass.
+            let is_beside = member.result == Pass
+                && confirmed.is_some_and(|holder| holder.asked >= member.since + holder.lag);
+            member.is_former |= self.holder.as_ref() == Some(name);
+            member.is_rival |= is_beside && (member.is_former || member.is_returned);
+        }
+
+        self.holder = Some(winner);
+        self.is_holder_used = true;
+        self.guess = self.guess.and(Some(Guess::Exclusive));
+    }
+
+    /// The claimants that could take the role without a promotion.
+    fn plausible(&self) -> Vec<&str> {
+        let has_others = self.passing().any(|(_, member)| !member.is_rival);
+        let admits_rivals = !has_others && self.holder.is_none();
+        let plausible = self.passing().filter(|(_, member)| admits_rivals || !member.is_rival);
+        plausible.map(|(name, _)| name).collect()
+    }
+
+    fn passing(&self) -> impl Iterator<Item = (&str, &Member)> {
+        let passing = self.members.iter().filter(|(_, member)| member.result == Pass);
+        passing.map(|(name, member)| (name.as_str(), member))
+    }
+
+    fn used_holder(&self) -> Option<(&str, &Member)> {
+        let name = self.holder().filter(|_| self.is_holder_used)?;
+        Some((name, self.members.get(name)?))
+    }
+}
+
+impl Member {
+    fn is_promoted_by(&self, seen: Observation) -> bool {
+        let is_new = self.confirmed.is_some_and(|last| last.answered < seen.answered);
+        seen.result == Pass
+            && match self.result {
+                Other => seen.promotion != Promotion::RuledOut,
+                Pass => seen.promotion == Promotion::Reported && is_new,
+                Unknown | Error | Silent => false,
+            }
+    }
+
+    fn record(&mut self, seen: Observation, now: Moment) {
+        self.confirmed = Some(seen);
+        if self.result == seen.result {
+            return;
+        }
+
+        self.is_returned = seen.result == Pass && self.result != Error;
+        self.is_former &= seen.result != Other;
+        self.is_rival &= !matches!(seen.result, Other | Error);
+        self.result = seen.result;
+        self.since = now;
+    }
+
+    fn is_newer_than(&self, change: Moment) -> bool {
+        self.confirmed.is_some_and(|seen| seen.asked.max(self.since) >= change)
     }
 }
 

@@ -62,24 +62,23 @@ fn conflict(rule: &RuleId, reports: &[Report<'_>]) -> Finding {
     let rivals = target_names(reports.iter().flat_map(|(_, role, _)| &role.rivals));
     let mut blocked = reports.iter().filter(|(_, role, _)| role.holders.is_empty()).peekable();
 
-    let (severity, text) = if blocked.peek().is_some() {
+    let (severity, text, advice) = if blocked.peek().is_some() {
         let text = format!(
             "{rule}: no target is used at {}, because it is unclear which one holds the exclusive \
              role; it is claimed by {rivals}",
             node_names(blocked)
         );
-        (Severity::Error, text)
+        let advice = "demote the servers that should not have the role; if the holder is down, \
+                      restore it, promote a replica, or remove the holder from the rule";
+        (Severity::Error, text, advice)
     } else {
         let text = format!(
             "{rule}: the exclusive role is held by {holders}, but is also claimed by {rivals}"
         );
-        (Severity::Warning, text)
+        (Severity::Warning, text, "demote or stop the server that should not have the role")
     };
 
-    let next = NextStep::advise(
-        "demote or stop the server that should not have the role",
-        format!("tradewind targets --rule {rule}"),
-    );
+    let next = NextStep::advise(advice, format!("tradewind targets --rule {rule}"));
     Finding::new(severity, ProblemKind::RoleConflict, text, next)
 }
 

@@ -23,6 +23,11 @@ impl Health {
         self.active.iter().chain(&self.standby).any(|check| check.options.selects_role)
     }
 
+    /// Whether a node elects the holder of a role among some of the targets.
+    pub fn has_election(&self) -> bool {
+        self.active.iter().chain(&self.standby).any(|check| check.options.has_election())
+    }
+
     /// The active check of the targets with this priority, if they have one.
     pub fn check_of(&self, priority: u8) -> Option<&ActiveHealth> {
         let active = self.active.as_deref()?;
@@ -83,11 +88,35 @@ pub struct CheckOptions {
     /// Whether the check selects the targets with a certain role, such as a database's primary. A
     /// target that responds with another role is unused, but not unhealthy.
     pub selects_role: bool,
-    /// Whether only one target may have the role. Invariant: set only with `selects_role`.
-    pub is_exclusive: bool,
+    /// How many targets may have the role.
+    pub exclusivity: Exclusivity,
+}
+
+/// Which targets may have a role at the same time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exclusivity {
+    /// The rule does not say. Only a stored rule can select a role in this way, and nodes then guess.
+    #[default]
+    Unstated,
+    /// Any number of targets.
+    Shared,
+    /// One target, or one address of a name.
+    Target,
+    /// The targets of one region.
+    Region,
 }
 
 impl CheckOptions {
+    /// Whether the check says that its role is exclusive. Invariant: only with `selects_role`.
+    pub fn is_exclusive(&self) -> bool {
+        matches!(self.exclusivity, Exclusivity::Target | Exclusivity::Region)
+    }
+
+    /// Whether the check selects a role that may be exclusive.
+    pub fn has_election(&self) -> bool {
+        self.selects_role && self.exclusivity != Exclusivity::Shared
+    }
+
     /// Whether a TCP probe sends or expects data after connecting.
     pub fn has_dialogue(&self) -> bool {
         !self.send.is_empty() || !self.expect.is_empty()

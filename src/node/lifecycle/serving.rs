@@ -27,6 +27,7 @@ use crate::message::DriverMessage;
 use crate::options::NodeOptions;
 use crate::traffic::cache_upkeep;
 use crate::traffic::limits::limit_dns_threads;
+use crate::traffic::roles_file::RolesFile;
 use crate::{disk, fleet_addresses};
 
 /// The state that traffic threads and rule activation share.
@@ -34,6 +35,7 @@ pub(super) struct DataPlane {
     pub(super) routes: Arc<Mutex<RoutesState>>,
     pub(super) published: Arc<ArcSwap<Routes>>,
     pub(super) auth_sources: Arc<AuthSources>,
+    pub(super) roles_file: Arc<RolesFile>,
     pub(super) activator: Activator,
     pub(super) active: watch::Receiver<Option<Position>>,
     pub(super) policy: Arc<AddressPolicy>,
@@ -49,6 +51,7 @@ impl DataPlane {
         disk: &disk::Disk,
         fallback: disk::Fallbacks,
         messages: &mpsc::Sender<DriverMessage>,
+        is_hot_restart: bool,
     ) -> Result<DataPlane, NodeError> {
         // Create the empty route table.
         let requests = Arc::new(RequestMetrics::new(options.traffic.metrics));
@@ -61,6 +64,8 @@ impl DataPlane {
         }
         let published = state.published();
         let auth_sources = state.auth_sources();
+        let roles_file =
+            Arc::new(RolesFile::open(&options.data, state.elections(), is_hot_restart));
         let routes = Arc::new(Mutex::new(state));
 
         // Decide which addresses targets may have.
@@ -93,6 +98,7 @@ impl DataPlane {
             routes,
             published,
             auth_sources,
+            roles_file,
             activator,
             active,
             policy,

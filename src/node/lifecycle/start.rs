@@ -95,7 +95,8 @@ impl Node {
         let own = announce_peer_port(&options, peer, takes_only_v6(peer, &peer_socket));
 
         // Build the route table, the engine and the clients.
-        let serving = DataPlane::start(&options, peer, &disk, opened.fallback, &messages)?;
+        let serving =
+            DataPlane::start(&options, peer, &disk, opened.fallback, &messages, old.is_some())?;
         let policy = Arc::new(PeerPolicy::new(own, [&seeds[..], &fixed].concat()));
         let metrics = Arc::<NodeMetrics>::default();
 
@@ -119,6 +120,7 @@ impl Node {
             notes: messages.clone(),
             routes: serving.routes,
             auth_sources: serving.auth_sources,
+            roles_file: serving.roles_file,
             published: serving.published,
             activator: serving.activator,
             active: serving.active,

@@ -202,6 +202,8 @@ pub(super) fn start_tasks(
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
     background::spawn(server.page.clone().report_links(messages.clone(), over.clone()));
 
+    background::spawn(server.roles_file.clone().save_changes(over.clone()));
+
     // Store and exchange the state of shared rate limits.
     let limits = server.shared_limits.clone();
     background::spawn(levels_file::save_regularly(limits.file.clone(), over.clone()));

@@ -38,6 +38,7 @@ use crate::reports::metrics::NodeMetrics;
 use crate::reports::relay_problems::RelayAccess;
 use crate::traffic::options::TrafficOptions;
 use crate::traffic::relays::KnownRelays;
+use crate::traffic::roles_file::RolesFile;
 use crate::traffic::shared_limits::NodeSharedLimits;
 
 /// Handles to the parts of a node, shared by the peer port's handlers and the background tasks.
@@ -54,6 +55,7 @@ pub(crate) struct PeerState {
     /// The route table that requests currently use.
     pub(crate) published: Arc<ArcSwap<Routes>>,
     pub(crate) auth_sources: Arc<AuthSources>,
+    pub(crate) roles_file: Arc<RolesFile>,
     pub(crate) activator: Activator,
     /// The ledger position whose rules are active.
     pub(crate) active: watch::Receiver<Option<Position>>,

@@ -10,4 +10,5 @@ pub(super) mod parent_table;
 pub(crate) mod parents;
 pub(super) mod path_prober;
 pub(crate) mod relays;
+pub(super) mod roles_file;
 pub(super) mod shared_limits;

@@ -94,7 +94,9 @@ impl UnsafeRules {
     pub(crate) fn update(&self, ledger: &Ledger) {
         let State { at, settings, facts } = &mut *self.state.locked();
         let is_relevant = |record: &Arc<Record>| {
-            facts.rules.contains_key(&record.id) || newest(record).is_some_and(|it| !it.is_pool)
+            facts.rules.contains_key(&record.id)
+                || settings.rules.contains_key(&record.id)
+                || newest(record).is_some_and(|it| !it.is_pool)
         };
         let changed = ledger.changes_for_index(at.replace(ledger.position()));
         if changed.is_some_and(|changed| !changed.iter().any(is_relevant)) {
@@ -103,7 +105,7 @@ impl UnsafeRules {
 
         settings.follow(ledger, |record| {
             let version =
-                newest(record).filter(|it| it.protects || it.is_site && !it.is_marker())?;
+                newest(record).filter(|it| it.may_be_unsafe() || it.is_site && !it.is_marker())?;
             Some(of_settings(&record.id, &version))
         });
         if settings.rules.is_empty() {

@@ -6,7 +6,7 @@ use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_rules::wire::document::{ParsedRule, rule_to_proto, rules_from_yaml_or_json};
-use tradewind_rules::wire::fields::FEATURES;
+use tradewind_rules::wire::fields::{FEATURES, Feature};
 use tradewind_rules::wire::format::newest_feature;
 
 use super::fixtures::{Node, channel, rules, start};
@@ -81,6 +81,12 @@ const EXAMPLES: &[(u32, &str)] = &[
     (20, "TARGETS, health: { active: { path: /, rise: 3 } }"),
     (20, "TARGETS, health: { active: { path: /, expectBody: ok } }"),
     (21, "TARGETS, filters: [{ jwt: { keysUrl: 'https://a', anyIssuer: true } }]"),
+    (20, "TARGETS, health: { active: { path: /, selectsRole: true, exclusive: false } }"),
+    (
+        21,
+        "targets: [{ pool: a }], \
+         health: { active: { path: /, selectsRole: true, exclusive: true, exclusiveBy: region } }",
+    ),
     (21, "filters: [{ dispatch: { by: { identity: a }, rules: { b: c } } }]"),
     (21, "TARGETS, internal: { from: [a] }, filters: [{ requestHeaders: { remove: [a] } }]"),
     (19, "TARGETS, notify: false"),
@@ -90,7 +96,6 @@ const EXAMPLES: &[(u32, &str)] = &[
     (19, "TARGETS, connections: { reuse: false }"),
     (19, "TARGETS, connections: { closeWithTarget: true }"),
     (19, "TARGETS, health: { active: { path: /, headers: { a: b } } }"),
-    (19, "TARGETS, health: { active: { path: /, selectsRole: true } }"),
     (19, "TARGETS, health: { active: { tcp: true, send: a } }"),
     (19, "TARGETS, health: { active: { tcp: true, expect: b } }"),
     (19, "TARGETS, health: { active: { path: / }, standby: { tcp: true } }"),
@@ -127,7 +132,9 @@ async fn refusal(orchestrator: &Orchestrator, data: &str) -> Option<String> {
 fn every_field_since_format_6_has_example() {
     let covered: BTreeSet<_> =
         EXAMPLES.iter().map(|(_, it)| newest_feature(&parsed(it).data)).collect();
-    for feature in FEATURES.values().filter(|feature| feature.format >= 6) {
+    // A new rule cannot have `selectsRole` without the later `exclusive`.
+    let is_usable_alone = |feature: &&Feature| feature.text() != "health.active.selectsRole";
+    for feature in FEATURES.values().filter(|feature| feature.format >= 6).filter(is_usable_alone) {
         assert!(covered.contains(feature), "add an example of {}", feature.text());
     }
 }

@@ -147,6 +147,28 @@ async fn only_rollback_brings_back_rule_that_opens_path() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn stored_role_without_exclusive_is_reported_until_rule_is_deleted() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let database = json!({ "db": {
+        "match": { "ports": ["db"] },
+        "filters": [{ "tcp": {} }],
+        "targets": ["tcp://db:6379"],
+        "health": { "active": { "tcp": true, "expect": "master", "selectsRole": true } },
+    } });
+    let mut request = Request::new(request(&database));
+    mark_restoring(request.metadata_mut());
+    request.metadata_mut().insert("x-tradewind-force", "true".parse().unwrap());
+    rules(&orchestrator).await.apply_rules(request).await.unwrap();
+
+    let [problem] = &problems(&orchestrator, ProblemKind::RuleUnsafe)[..] else { panic!() };
+    assert!(problem.line().contains("exclusive: false"), "{}", problem.line());
+
+    apply(&orchestrator, json!({ "db": null })).await.unwrap();
+    assert_eq!(problems(&orchestrator, ProblemKind::RuleUnsafe), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn many_unsafe_rules_with_one_remedy_take_one_line() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

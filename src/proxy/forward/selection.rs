@@ -108,7 +108,8 @@ pub(super) async fn first_replica(
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag.get());
     let index = bound
         .filter(|index| may_get_requests(rule, *index, now))
-        .or_else(|| pick_replica(route, exchange, target, &[], now))?;
+        .or_else(|| pick_replica(route, exchange, target, &[], now))
+        .or_else(|| rule.upstreams.chosen_by_sender(rule.upstreams.replicas_of(target)))?;
 
     // Divert the request if similar requests keep failing at this replica.
     let replicas = rule.upstreams.replicas_of(index);

@@ -31,10 +31,11 @@ use tradewind_routing::balance::{
 use tradewind_routing::matching::table::Route;
 use tradewind_rules::filters::cookies;
 
-use crate::routes::checks::{ExclusiveRole, HostCheck};
+use crate::routes::checks::HostCheck;
 use crate::routes::last_error::LastError;
 use crate::routes::policy::RulePolicy;
 use crate::routes::relay_routes::TlsDigests;
+use crate::routes::roles::exclusive::RoleSeat;
 use crate::routes::steering::{RuleSteering, StickyCookie};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::names::TargetName;
@@ -108,8 +109,8 @@ pub struct Upstream {
     pub known: Arc<KnownTarget>,
     /// The active health check, if the rule has one.
     pub(crate) check: Option<Arc<HostCheck>>,
-    /// The role that the check selects, if it is exclusive.
-    pub(crate) role: Option<Arc<ExclusiveRole>>,
+    /// The target's place in the election, if the check selects a role that may be exclusive.
+    pub(crate) role: Option<Arc<RoleSeat>>,
     /// The target's weight, which is the same for all replicas of a name. It is 0 if
     /// `balance.regions` leaves the target out at this node.
     pub weight: u32,

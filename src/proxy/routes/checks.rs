@@ -9,7 +9,6 @@
 mod at_relays;
 mod claims;
 mod downtime;
-mod exclusive;
 mod host;
 mod registry;
 pub(crate) mod rounds;
@@ -32,9 +31,8 @@ use tradewind_routing::readiness::Usability;
 use self::at_relays::RelayConsensus;
 use self::claims::RoleClaims;
 use self::downtime::CheckDowntime;
-pub(crate) use self::exclusive::ExclusiveRole;
 pub(crate) use self::host::HostCheck;
-pub(crate) use self::registry::{CheckSettings, Checks, settings};
+pub(crate) use self::registry::{CheckSettings, Checks, question, settings};
 use crate::routes::probe_failure::ProbeFailure;
 use crate::upstream::endpoint::Endpoint;
 
@@ -124,7 +122,7 @@ impl TargetCheck {
     }
 
     /// Why the target is down. `None` if it is up, or if this node does not probe it.
-    pub(super) fn failure(&self) -> Option<ProbeFailure> {
+    pub(crate) fn failure(&self) -> Option<ProbeFailure> {
         let downtime = (*self.downtime.locked())?;
         self.is_down().then_some(downtime.last)
     }

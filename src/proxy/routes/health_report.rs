@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use tradewind_model::lock::Locked;
-use tradewind_model::moment::Moment;
 use tradewind_routing::balance::hash;
-use tradewind_routing::role::Claim;
+use tradewind_routing::role::history::CheckResult::{Error, Other, Pass, Silent, Unknown};
+use tradewind_routing::role::history::RoleReport;
 
-use crate::routes::checks::TargetCheck;
+use crate::routes::checks::{HostCheck, TargetCheck};
 
 /// The size limit of an encoded report. Other nodes learn of failing checks beyond this limit when
 /// the relay refuses their requests.
@@ -32,9 +32,12 @@ pub(crate) struct HealthReport(BTreeSet<u64>);
 #[derive(Clone, Copy)]
 enum Mark {
     Busy = 1,
+    /// A replica responds with another role, or with an error that is reported as one.
     OtherRole = 2,
-    Asserted = 3,
+    Passes = 3,
     Promoted = 4,
+    /// A replica responds with an error, and none states another role.
+    Error = 5,
 }
 
 /// The checks of a relay that belong in its report. Those that no longer do are removed lazily.
@@ -52,21 +55,26 @@ impl HealthReport {
         self.0.contains(&Mark::Busy.of(id))
     }
 
-    /// The strongest claim to an exclusive role that any of `reports` has for the check with this
-    /// id. It is `Unknown` if no relay has a result.
-    pub(crate) fn claim<'r>(
-        reports: impl Iterator<Item = &'r HealthReport> + Clone,
-        id: u64,
-        now: Moment,
-    ) -> Claim {
-        let by_strength = [
-            (Mark::Promoted.of(id), Claim::Promoted(now)),
-            (Mark::Asserted.of(id), Claim::Asserted(now)),
-            (Mark::OtherRole.of(id), Claim::OtherRole),
-            (id, Claim::Absent(now)),
+    /// The result of the check with this id in the election of an exclusive role.
+    fn role(&self, id: u64) -> RoleReport {
+        let by_precedence = [
+            (Mark::Promoted.of(id), RoleReport::Promoted),
+            (Mark::Passes.of(id), RoleReport::Shows(Pass)),
+            (Mark::Error.of(id), RoleReport::Shows(Error)),
+            (Mark::OtherRole.of(id), RoleReport::Shows(Other)),
+            (id, RoleReport::Shows(Silent)),
         ];
-        let is_reported = |id: &u64| reports.clone().any(|report| report.0.contains(id));
-        by_strength.into_iter().find(|(id, _)| is_reported(id)).map_or(Claim::Unknown, |it| it.1)
+        let found = by_precedence.into_iter().find(|(id, _)| self.0.contains(id));
+        found.map_or(RoleReport::Shows(Unknown), |(_, report)| report)
+    }
+
+    /// The best result that any of `reports` has for the check with this id.
+    pub(crate) fn best_role<'r>(
+        reports: impl Iterator<Item = &'r HealthReport>,
+        id: u64,
+    ) -> RoleReport {
+        let unknown = RoleReport::Shows(Unknown);
+        reports.map(|report| report.role(id)).filter(|it| *it != unknown).min().unwrap_or(unknown)
     }
 
     /// Encodes the report as eight bytes for each id, in network byte order.
@@ -85,19 +93,22 @@ impl Mark {
         hash::identity([id, self as u64].map(u64::to_be_bytes).as_flattened())
     }
 
-    fn all_of(check: &TargetCheck) -> impl Iterator<Item = Mark> {
-        let of_claim = match check.claim() {
-            Claim::Unknown | Claim::Absent(_) => None,
-            Claim::OtherRole => Some(Mark::OtherRole),
-            Claim::Asserted(_) => Some(Mark::Asserted),
-            Claim::Promoted(_) => Some(Mark::Promoted),
-        };
-        of_claim.into_iter().chain(check.is_busy().then_some(Mark::Busy))
+    /// The marks that state the result of `check` in an election.
+    fn of_role(check: &TargetCheck) -> &'static [Mark] {
+        let shows_role = || check.failure().is_some_and(|it| it.shows_role(&check.health.options));
+        match check.role_report() {
+            RoleReport::Promoted => &[Mark::Promoted],
+            RoleReport::Shows(Pass) => &[Mark::Passes],
+            RoleReport::Shows(Other) => &[Mark::OtherRole],
+            RoleReport::Shows(Error) if shows_role() => &[Mark::OtherRole, Mark::Error],
+            RoleReport::Shows(Error) => &[Mark::Error],
+            RoleReport::Shows(Unknown | Silent) => &[],
+        }
     }
 }
 
 fn is_reported(check: &TargetCheck) -> bool {
-    check.health.options.is_exclusive || check.is_down_for_a_host()
+    check.health.options.has_election() || check.is_down_for_a_host()
 }
 
 impl FailingChecks {
@@ -109,29 +120,27 @@ impl FailingChecks {
         }
     }
 
-    /// The checks that fail now at all replicas of their target, and the marks of all replicas.
+    /// The checks that fail now at all replicas of their target, and the marks of their best replicas.
     pub(crate) fn report(&self) -> HealthReport {
         self.prune();
+        let listed = Vec::from_iter(self.0.locked().values().filter_map(Weak::upgrade));
 
-        let mut replicas = BTreeMap::<u64, usize>::new();
-        let mut report = HealthReport::default();
-        let failing: Vec<_> = self.0.locked().values().filter_map(Weak::upgrade).collect();
-        for check in failing.iter().filter(|check| check.endpoint.is_current()) {
-            for mark in Mark::all_of(check) {
-                report.0.extend(check.hosts().iter().map(|host| mark.of(host.id)));
-            }
-
-            let all = check.endpoint.replica_count();
-            for host in check.hosts().iter().filter(|host| host.is_down_here()) {
-                let failing = replicas.entry(host.id).or_default();
-                *failing += 1;
-                if *failing >= all {
-                    report.0.insert(host.id);
-                }
-            }
+        let mut by_id = BTreeMap::<u64, Vec<Arc<HostCheck>>>::new();
+        for host in listed.iter().filter(|it| it.endpoint.is_current()).flat_map(|it| it.hosts()) {
+            by_id.entry(host.id).or_default().push(host);
         }
 
-        report
+        let mut ids = BTreeSet::new();
+        for (id, replicas) in by_id {
+            let failing = replicas.iter().filter(|it| it.is_down_here());
+            let failing = BTreeSet::from_iter(failing.map(|it| it.endpoint.ip()));
+            ids.extend((failing.len() >= replicas[0].endpoint.replica_count()).then_some(id));
+
+            ids.extend(replicas.iter().any(|it| it.is_busy()).then(|| Mark::Busy.of(id)));
+            let best = replicas.iter().min_by_key(|it| it.role_report());
+            ids.extend(best.iter().flat_map(|it| Mark::of_role(it)).map(|mark| mark.of(id)));
+        }
+        HealthReport(ids)
     }
 
     /// Removes the checks that pass again or have ended.

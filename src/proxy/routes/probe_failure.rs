@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use tradewind_model::rule::CheckOptions;
+use tradewind_routing::role::history::{CheckResult, RoleProbe};
 
 use crate::transport::failure::RequestFailure;
 
@@ -24,8 +25,26 @@ pub(crate) enum ProbeFailure {
 }
 
 impl ProbeFailure {
-    /// Whether the application has answered the probe, and so has stated another role than `check`
-    /// expects. The error of a web server in front of it, or a refused password, states none.
+    /// What the failure means for an exclusive role. Unlike in `shows_role`, no 5xx states a role,
+    /// because the check of a stopped database responds with the same 503 as that of a replica.
+    pub(crate) fn for_election(self) -> RoleProbe {
+        RoleProbe::Shows(match self {
+            ProbeFailure::Status(status) if matches!(status.as_u16(), 401 | 500..) => {
+                CheckResult::Error
+            }
+            ProbeFailure::NotServing | ProbeFailure::Unauthorized => CheckResult::Error,
+            ProbeFailure::Status(_) | ProbeFailure::UnexpectedAnswer => CheckResult::Other,
+            ProbeFailure::Busy => return RoleProbe::Busy,
+            ProbeFailure::TimedOut(_)
+            | ProbeFailure::NoResponse(RequestFailure::ConnectTimeout) => {
+                return RoleProbe::TimedOut;
+            }
+            ProbeFailure::NoResponse(_) => CheckResult::Silent,
+        })
+    }
+
+    /// Whether the application has answered the probe, and so is reported as having another role than
+    /// `check` expects. The error of a web server in front of it, or a refused password, shows none.
     pub(crate) fn shows_role(self, check: &CheckOptions) -> bool {
         match self {
             ProbeFailure::Status(status) => match status.as_u16() {

@@ -56,8 +56,8 @@ struct PolledRegion {
     relaying: Relaying,
     clock: Clock,
     checks: RefCell<Vec<Weak<TargetCheck>>>,
-    /// Notified of each new check.
-    added: Notify,
+    /// Notified of each new check, and when an election needs a report.
+    hurried: Arc<Notify>,
     /// Relays that have no health reports, and when to ask them again.
     unsupported: RefCell<BTreeMap<SocketAddr, Moment>>,
 }
@@ -77,7 +77,8 @@ impl ReportPoller {
     pub(super) fn follow(&mut self, name: &str, check: &Arc<TargetCheck>) {
         if let Some(region) = self.regions.get(name).and_then(std::rc::Weak::upgrade) {
             region.checks.borrow_mut().push(Arc::downgrade(check));
-            region.added.notify_one();
+            check.set_poll(region.hurried.clone());
+            region.hurried.notify_one();
             return;
         }
 
@@ -87,10 +88,11 @@ impl ReportPoller {
             relaying: self.relaying.clone(),
             clock: self.clock,
             checks: RefCell::new(vec![Arc::downgrade(check)]),
-            added: Notify::new(),
+            hurried: Arc::default(),
             unsupported: RefCell::default(),
         });
 
+        check.set_poll(region.hurried.clone());
         self.regions.retain(|_, region| region.strong_count() > 0);
         self.regions.insert(name.to_owned(), Rc::downgrade(&region));
         spawn_local(region.run());
@@ -102,14 +104,13 @@ impl PolledRegion {
         loop {
             let begun = tokio::time::Instant::now();
             let reports = self.poll_relays().await;
-            let Some(shortest) = self.apply(&reports) else { return };
+            let Some(shortest) = self.apply(&reports, self.clock.at(begun.into())) else { return };
 
             let interval = (shortest / 2).min(MAX_POLL_INTERVAL);
             // Jitter keeps nodes that received a rule together from polling together.
             let next = begun + interval.mul_f64(rand::rng().random_range(0.8..1.0));
             sleep(MIN_POLL_INTERVAL).await;
-            // Wake early for a new check, so that it gets its first result soon.
-            let _ = timeout_at(next, self.added.notified()).await;
+            let _ = timeout_at(next, self.hurried.notified()).await;
         }
     }
 
@@ -153,7 +154,7 @@ impl PolledRegion {
     }
 
     /// Applies a round of reports. Returns the shortest interval of the checks, if any are left.
-    fn apply(&self, reports: &[(Arc<Relay>, HealthReport)]) -> Option<Duration> {
+    fn apply(&self, reports: &[(Arc<Relay>, HealthReport)], begun: Moment) -> Option<Duration> {
         let now = self.clock.now();
         let unsupported = self.reachable_without_reports();
         let mut checks = self.checks.borrow_mut();
@@ -169,8 +170,8 @@ impl PolledRegion {
             // Apply the details first, because a failure may close connections.
             let is_busy = |report: &HealthReport| hosts.iter().any(|host| report.is_busy(host.id));
             check.set_busy_at_relay(reports.clone().any(is_busy));
-            if let Some(host) = hosts.first().filter(|_| check.health.options.is_exclusive) {
-                check.record_reported_role(HealthReport::claim(reports, host.id, now), now);
+            if let Some(host) = hosts.first().filter(|_| check.health.options.has_election()) {
+                check.record_reported_role(HealthReport::best_role(reports, host.id), begun, now);
             }
 
             check.apply_reports(&reported, &unsupported, now);

@@ -1,9 +1,16 @@
 //! The roles of a rule's targets, such as a database's primary, as its health check shows them.
 
-use tradewind_model::reports::roles::{RoleState, RuleRole};
-use tradewind_routing::role::Claim;
+pub mod elections;
+pub(crate) mod exclusive;
 
-use crate::routes::active::{ActiveRoute, Upstream};
+use std::ops::Range;
+
+use tradewind_model::reports::roles::{RoleState, RuleRole};
+use tradewind_routing::role::InUse;
+use tradewind_routing::role::history::CheckResult;
+
+use crate::routes::active::{ActiveRoute, Upstream, Upstreams};
+use crate::routes::checks::HostCheck;
 
 /// The most holders, and the most other claimants, that are reported for a rule.
 const MAX_REPORTED: usize = 16;
@@ -21,10 +28,12 @@ impl Upstream {
     /// exclusive role may still be down, because it is busy or its promotion is not confirmed yet.
     pub fn holds_role(&self) -> bool {
         let Some(check) = &self.check else { return false };
-        if self.role.is_some() {
-            return !self.lacks_exclusive_role() && check.claim().since().is_some();
+        match self.elected() {
+            None | Some(InUse::Passing) => check.health.options.selects_role && check.has_passed(),
+            Some(_) => {
+                !self.lacks_exclusive_role() && check.role_result().result == CheckResult::Pass
+            }
         }
-        check.health.options.selects_role && check.has_passed()
     }
 
     /// Why the target is down, if this node knows that.
@@ -42,17 +51,19 @@ impl Upstream {
         })
     }
 
-    /// Whether the target's open connections should be closed. They stay open while it is only busy,
-    /// or while no target holds its exclusive role.
+    /// Whether `closeWithTarget` closes the target's connections. They stay open while it is only
+    /// busy.
     pub(crate) fn has_left_service(&self) -> bool {
-        let holder = self.role.as_ref().and_then(|role| role.holder());
-        holder.is_some_and(|holder| holder != self.known.replica_identity)
-            || self.check.as_ref().is_some_and(|check| check.is_down() && !check.is_busy())
+        self.check.as_ref().is_some_and(|check| check.is_down() && !check.is_busy())
     }
 
     /// Whether the target's health check selects a role, and does not show yet who has it.
     pub(crate) fn awaits_role(&self) -> bool {
-        let is_undecided = || self.role.as_ref().is_some_and(|role| role.holder().is_none());
+        let is_undecided = || match self.elected() {
+            Some(InUse::Undecided) => true,
+            Some(InUse::Nobody) => self.role.as_ref().is_some_and(|it| it.role.holder().is_none()),
+            None | Some(InUse::Holder | InUse::Passing) => false,
+        };
         self.check.as_ref().is_some_and(|check| {
             check.health.options.selects_role && (check.is_unchecked() || is_undecided())
         })
@@ -60,13 +71,18 @@ impl Upstream {
 
     #[inline]
     pub(super) fn lacks_exclusive_role(&self) -> bool {
-        self.role.as_ref().is_some_and(|role| role.holder() != Some(self.known.replica_identity))
+        self.role.as_ref().is_some_and(|seat| !seat.is_used())
     }
 
-    /// Whether the target passes the check of an exclusive role that it does not hold.
+    /// The outcome of the target's election, if it has one.
+    fn elected(&self) -> Option<InUse> {
+        self.role.as_ref().map(|seat| seat.role.in_use())
+    }
+
+    /// Whether the target passes the check of an exclusive role, but is not used.
     fn is_rival(&self) -> bool {
-        self.lacks_exclusive_role()
-            && self.check.as_ref().is_some_and(|it| !it.is_down() && it.claim().since().is_some())
+        let passes = |it: &HostCheck| !it.is_down() && it.role_result().result == CheckResult::Pass;
+        self.lacks_exclusive_role() && self.check.as_deref().is_some_and(passes)
     }
 
     /// The target's URL, followed by the replica's address if the name has several.
@@ -78,14 +94,29 @@ impl Upstream {
     }
 }
 
+impl Upstreams {
+    /// The one of `replicas` that a relay uses although it knows no holder of the exclusive role. The
+    /// sending node may have seen more, so the relay follows it unless several addresses compete.
+    pub(crate) fn chosen_by_sender(&self, replicas: Range<usize>) -> Option<usize> {
+        let mut passing = replicas.filter_map(|index| {
+            let seat = self[index].role.as_ref().filter(|seat| seat.role.holder().is_none())?;
+            self[index].check.as_ref()?.has_passed().then_some((index, seat.member))
+        });
+        let (index, member) = passing.next()?;
+        passing.all(|(_, other)| other == member).then_some(index)
+    }
+}
+
 /// Describes who has the role that a rule's health check selects. Returns `None` if the check selects
-/// none, or if there is nothing to say because its targets are unchecked or all down.
+/// none, or if there is nothing to say because results are missing or all targets are down.
 pub fn role_of_rule(route: &ActiveRoute) -> Option<RuleRole> {
-    if !route.rule.health.selects_role() {
+    let upstreams = &route.payload.upstreams;
+    if !route.rule.health.selects_role()
+        || upstreams.iter().any(|it| it.elected() == Some(InUse::Undecided))
+    {
         return None;
     }
 
-    let upstreams = &route.payload.upstreams;
     let listed = |is_wanted: fn(&Upstream) -> bool| -> Vec<String> {
         let wanted = upstreams.iter().filter(|upstream| is_wanted(upstream));
         wanted.map(Upstream::replica_text).take(MAX_REPORTED).collect()
@@ -96,7 +127,8 @@ pub fn role_of_rule(route: &ActiveRoute) -> Option<RuleRole> {
     // A busy target may still have the role, and is reported as a failing target.
     let is_unclear = |upstream: &Upstream| {
         upstream.check.as_ref().is_some_and(|check| {
-            let is_unknown = upstream.role.is_some() && check.claim() == Claim::Unknown;
+            let is_unknown = upstream.elected().is_some_and(|it| it != InUse::Passing)
+                && check.role_result().result == CheckResult::Unknown;
             check.is_unchecked() || is_unknown || check.is_busy()
         })
     };

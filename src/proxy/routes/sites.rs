@@ -23,6 +23,7 @@ use crate::routes::previous_rules::PreviousRules;
 use crate::routes::protection::{ActiveProtection, FurtherProtection};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
+use crate::routes::roles::elections::Elections;
 
 /// A snapshot of the routing table, with a cache of its rules combined with their sites.
 pub struct Routes {
@@ -35,6 +36,8 @@ pub struct Routes {
     pub(crate) relay_routes: Option<Arc<RelayRoutes>>,
     /// The state behind the results of `ready` rules. All snapshots share it.
     pub readiness: Arc<Readiness>,
+    /// The elections of exclusive roles. All snapshots share them.
+    pub(crate) elections: Arc<Elections>,
     /// When the rules of this node last changed.
     pub(crate) published: Instant,
     /// Cancelled when the next snapshot is published.
@@ -58,6 +61,7 @@ impl Routes {
         previous: PreviousRules,
         relay_routes: Option<Arc<RelayRoutes>>,
         readiness: Arc<Readiness>,
+        elections: Arc<Elections>,
     ) -> Routes {
         let published = Instant::now();
         Routes {
@@ -67,6 +71,7 @@ impl Routes {
             previous,
             relay_routes,
             readiness,
+            elections,
             published,
             replaced: CancellationToken::new(),
         }

@@ -45,6 +45,7 @@ use crate::routes::previous_rules::PreviousRulesState;
 use crate::routes::protection::{ActiveProtection, RejectedVersion};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
+use crate::routes::roles::elections::{Elections, Owner};
 use crate::routes::sites::Routes;
 use crate::upstream::endpoint::TargetKey;
 
@@ -71,6 +72,7 @@ pub struct RoutesState {
     imported: Arc<Notify>,
     policies: RecentPolicies,
     checks: Checks,
+    elections: Arc<Elections>,
     auth_sources: Arc<AuthSources>,
     /// The size of `targets` at which unused entries are next removed. Sweeping costs amortised
     /// O(1) per change.
@@ -97,6 +99,7 @@ impl RoutesState {
         let protection = ActiveProtection::new(rand::random());
         let readiness = Arc::new(Readiness::new(""));
         let previous = PreviousRulesState::new();
+        let elections = Arc::<Elections>::default();
 
         RoutesState {
             targets: BTreeMap::new(),
@@ -113,7 +116,9 @@ impl RoutesState {
                 previous.rules(),
                 None,
                 readiness.clone(),
+                elections.clone(),
             ))),
+            elections,
             table,
             protection,
             previous,
@@ -187,6 +192,11 @@ impl RoutesState {
         self.auth_sources.clone()
     }
 
+    /// The elections of the rules' exclusive roles.
+    pub fn elections(&self) -> Arc<Elections> {
+        self.elections.clone()
+    }
+
     /// Applies changes to the next snapshot. Returns the rules that could not be activated, with
     /// the reasons. The previous versions of those rules stay active.
     pub fn apply(&mut self, mut changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
@@ -202,6 +212,7 @@ impl RoutesState {
                         self.previous.replaced(&removed, has_requests(&removed), None);
                         self.protection.set_active(&change.id, None);
                         self.names.remove_active(&change.id);
+                        self.elections.set_route(Owner::Active(&change.id), None);
                         self.metrics.forget(&change.id);
                         if let Some(relay_routes) = &self.relay_routes {
                             relay_routes.set_active(&change.id, None, Instant::now());
@@ -243,6 +254,7 @@ impl RoutesState {
             joined.iter().filter_map(|rule| self.compile_relayed(id, version, rule)).collect();
 
         self.names.set_relayed(id, &routes, || (version, rules.to_vec()));
+        self.elections.set_route(Owner::Relayed(id), routes.last().map(Arc::as_ref));
         relay_routes.set_others(id, routes, Instant::now());
     }
 
@@ -264,7 +276,7 @@ impl RoutesState {
         });
 
         let stats: Arc<RuleStats> = Arc::default();
-        let upstreams = Upstreams::new(self.target_list(id, rule), &stats, None);
+        let upstreams = Upstreams::new(self.target_list(Owner::Relayed(id), rule), &stats, None);
         let policy = self.policies.of(id, &bare, &self.auth_sources);
         let payload = ActiveRule { upstreams, stats, policy, version };
 
@@ -304,6 +316,7 @@ impl RoutesState {
             self.previous.rules(),
             self.relay_routes(),
             self.readiness.clone(),
+            self.elections.clone(),
         )
     }
 
@@ -333,6 +346,7 @@ impl RoutesState {
     fn update_indexes(&mut self, route: &Arc<ActiveRoute>) {
         self.protection.set_active(&route.id, Some(route));
         self.names.set_active(route);
+        self.elections.set_route(Owner::Active(&route.id), Some(route));
         if let Some(relay_routes) = &self.relay_routes {
             relay_routes.set_active(&route.id, Some(route), Instant::now());
         }
@@ -346,7 +360,7 @@ impl RoutesState {
             stats
         });
 
-        let list = self.target_list(id, rule);
+        let list = self.target_list(Owner::Active(id), rule);
         let group = self.groups.of(rule, &list);
         let upstreams = Upstreams::new(list, &stats, group);
         let policy = self.policies.of(id, rule, &self.auth_sources);

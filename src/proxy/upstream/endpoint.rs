@@ -244,6 +244,11 @@ impl Endpoint {
         self.replica.as_ref()?.ip
     }
 
+    /// Whether this stands for a host name that has no addresses at present.
+    pub(crate) fn is_unresolved(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.ip.is_none())
+    }
+
     /// Returns false if the host name no longer resolves to this replica.
     pub(crate) fn is_current(&self) -> bool {
         self.replica.as_deref().is_none_or(Replica::is_current)

@@ -48,6 +48,7 @@ const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (19, "health.", "standby", Never, Applies),
     (19, "health.active.", "headers send expect selectsRole", Never, Applies),
     (20, "health.active.", "exclusive fall rise expectBody", Never, Applies),
+    (21, "health.active.", "exclusiveBy", Never, Applies),
     (10, "health.active.", "port scheme statuses", Never, Applies),
     (1, "targets[].", "idleTimeout via", Never, Applies),
     (6, "targets[].", "pool priority leaving", Never, Applies),

@@ -40,6 +40,8 @@ pub struct RuleVersion {
     pub has_cache: bool,
     pub has_passthrough: bool,
     pub has_tcp: bool,
+    /// Whether a health check selects a role.
+    pub selects_role: bool,
     /// Whether a filter refuses requests.
     pub protects: bool,
     bytes: Bytes,
@@ -110,6 +112,11 @@ impl RuleVersion {
         self.is_site && host.is_some_and(|host| host.ends_with(".owner.invalid"))
     }
 
+    /// Whether the rule has the kinds of settings that can be unsafe by themselves.
+    pub fn may_be_unsafe(&self) -> bool {
+        self.protects || self.selects_role
+    }
+
     /// The hosts of a maintenance rule, with `*` for all hosts. Returns `None` for other rules.
     pub fn maintenance_hosts(&self) -> Option<Vec<String>> {
         let message = if self.is_maintenance { self.message()? } else { return None };
@@ -132,6 +139,10 @@ impl RuleVersion {
                 ("home", _) => version.has_home = true,
                 ("match", Some(matching)) => version.has_ports |= matching.has("ports"),
                 ("balance", Some(balance)) => version.is_sticky |= balance.has("sticky"),
+                ("health", Some(health)) => {
+                    let mut checks = health.entries().filter_map(|(_, check)| check);
+                    version.selects_role |= checks.any(|check| check.has("selectsRole"));
+                }
                 ("targets", Some(target)) => {
                     version.uses_pools |= target.has("pool");
                     version.has_via |= target.has("via");

@@ -93,7 +93,8 @@ fn check_reports_missing_role_for_rule_only() {
     let replica = serve(|_| response(500, &[], ""));
 
     let targets = [promoted, replica].map(|at| format!("http://{at}"));
-    let check = json!({ "path": "/primary", "interval": "1s", "selectsRole": true });
+    let check =
+        json!({ "path": "/primary", "interval": "1s", "selectsRole": true, "exclusive": true });
     let rule = json!({ "id": "db", "data": {
         "match": { "hosts": ["db"] },
         "targets": targets,

@@ -1,32 +1,37 @@
-//! Follows a target's claim to an exclusive role, from this node's probes and the reports of relays.
+//! Follows what a check shows about an exclusive role, from this node's probes and the reports of
+//! relays.
 //!
 //! Each result is passed on to the [`ExclusiveRole`]s in which the target takes part.
 
 use std::sync::{Arc, Weak};
 
+use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::role::{Claim, ClaimHistory, RoleProbe};
+use tradewind_routing::role::history::CheckResult::{Pass, Silent, Unknown};
+use tradewind_routing::role::history::{Observation, ResultHistory, RoleProbe, RoleReport};
 
+use super::TargetCheck;
 use super::at_relays::VERDICT_TTL;
-use super::{ExclusiveRole, TargetCheck};
 use crate::routes::probe_failure::ProbeFailure;
-use crate::transport::failure::RequestFailure;
+use crate::routes::roles::exclusive::ExclusiveRole;
 
 /// What the results of one check show about an exclusive role.
 #[derive(Debug, Default)]
 pub(super) struct RoleClaims {
-    probed: ClaimHistory,
-    reported: ClaimHistory,
+    probed: ResultHistory,
+    reported: ResultHistory,
     /// Since when no relay has reported on the target.
     unreported_since: Option<Moment>,
+    /// Brings forward the next poll of the target's relays.
+    poll: Option<Arc<Notify>>,
     roles: Vec<Weak<ExclusiveRole>>,
 }
 
 impl RoleClaims {
     /// The state with which a similar check begins.
     pub(super) fn inherited(&self) -> RoleClaims {
-        RoleClaims { roles: Vec::new(), ..*self }
+        RoleClaims { poll: None, roles: Vec::new(), ..*self }
     }
 
     /// The time of the last result.
@@ -36,69 +41,79 @@ impl RoleClaims {
 }
 
 impl TargetCheck {
-    /// The target's claim to an exclusive role.
-    pub(crate) fn claim(&self) -> Claim {
+    /// The target's result in an election.
+    pub(crate) fn role_result(&self) -> Observation {
         let claims = self.claims.locked();
-        let probed = claims.probed.claim();
-        let reported = claims.reported.claim();
+        let probed = claims.probed.observation();
+        let reported = claims.reported.observation();
 
-        match probed {
-            Claim::Unknown if self.endpoint.fallback.is_none() => reported,
-            Claim::Absent(_) if !matches!(reported, Claim::Unknown | Claim::Absent(_)) => reported,
+        match probed.result {
+            Unknown if self.endpoint.fallback.is_none() => reported,
+            Silent if !matches!(reported.result, Unknown | Silent) => reported,
             _ => probed,
         }
     }
 
-    /// Records a probe, after `record` has applied it to the state of the check.
-    pub(super) fn record_role(&self, result: Result<(), ProbeFailure>, now: Moment) {
+    /// What this node reports about the target as a relay.
+    pub(crate) fn role_report(&self) -> RoleReport {
+        self.claims.locked().probed.report()
+    }
+
+    /// Records a probe that began at `asked`.
+    pub(super) fn record_role(&self, result: Result<(), ProbeFailure>, asked: Moment, now: Moment) {
+        let probe = result.map_or_else(ProbeFailure::for_election, |()| RoleProbe::Shows(Pass));
+
         // The probe of an unresolved name has reached any one of its addresses, which are about to
         // get checks of their own.
-        let is_unresolved = self.endpoint.replica.as_ref().is_some_and(|it| it.ip.is_none());
-        let has_responded = result.err().is_none_or(|it| it.shows_role(&self.health.options));
-        if !self.health.options.is_exclusive || is_unresolved && has_responded {
+        let has_responded = !matches!(probe, RoleProbe::TimedOut | RoleProbe::Shows(Silent));
+        if !self.health.options.has_election() || self.endpoint.is_unresolved() && has_responded {
             return;
         }
 
-        let probe = match result {
-            Ok(()) => RoleProbe::Passed,
-            Err(_) if has_responded && self.is_down() => RoleProbe::OtherRole,
-            Err(failure) if has_responded || failure == ProbeFailure::Busy => {
-                RoleProbe::Inconclusive
-            }
-            Err(
-                ProbeFailure::TimedOut(_)
-                | ProbeFailure::NoResponse(RequestFailure::ConnectTimeout),
-            ) => RoleProbe::NoResponse,
-            Err(_) => RoleProbe::Failed,
-        };
-        self.claims.locked().probed.record_probe(probe, self.health.thresholds.fall, now);
+        self.claims.locked().probed.record_probe(probe, self.health.thresholds.fall, asked, now);
         self.review_roles();
     }
 
-    /// Records the strongest claim that any relay has reported in one round. A target on which no
-    /// relay reports keeps its claim for a while, and is then considered down.
-    pub(crate) fn record_reported_role(&self, mut reported: Claim, now: Moment) {
+    /// Records the result of a round of polls that began at `asked`. A target on which no relay
+    /// reports keeps its result for a while, and is then considered silent.
+    pub(crate) fn record_reported_role(&self, mut report: RoleReport, asked: Moment, now: Moment) {
         let mut claims = self.claims.locked();
-        if reported != Claim::Unknown {
+        if report != RoleReport::Shows(Unknown) {
             claims.unreported_since = None;
         } else if now.since(*claims.unreported_since.get_or_insert(now)) >= VERDICT_TTL {
-            reported = Claim::Absent(now);
+            report = RoleReport::Shows(Silent);
         }
-        claims.reported.record_report(reported, now);
+
+        // A relay reports a pass until `fall` further probes have failed.
+        let lag = (self.health.thresholds.fall + 1) * (self.health.interval + self.health.timeout);
+        claims.reported.record_report(report, lag, asked, now);
 
         drop(claims);
         self.review_roles();
     }
 
+    /// Sets the signal that brings forward the next poll of the target's relays.
+    pub(crate) fn set_poll(&self, poll: Arc<Notify>) {
+        self.claims.locked().poll = Some(poll);
+    }
+
+    /// Asks for an early result, from a probe or from the relays.
+    pub(crate) fn hurry_role(&self) {
+        self.hurry();
+        if let Some(poll) = &self.claims.locked().poll {
+            poll.notify_one();
+        }
+    }
+
     /// Makes `role` review its holder after each result of this check.
-    pub(super) fn join_role(&self, role: &Arc<ExclusiveRole>) {
+    pub(crate) fn join_role(&self, role: &Arc<ExclusiveRole>) {
         let roles = &mut self.claims.locked().roles;
         roles.retain(|role| role.strong_count() > 0);
         roles.push(Arc::downgrade(role));
     }
 
     /// The roles in which the target takes part, the oldest first.
-    pub(super) fn roles(&self) -> Vec<Arc<ExclusiveRole>> {
+    pub(crate) fn roles(&self) -> Vec<Arc<ExclusiveRole>> {
         self.claims.locked().roles.iter().filter_map(Weak::upgrade).collect()
     }
 

@@ -192,8 +192,9 @@ impl Checks {
         endpoint: &Endpoint,
         settings: &CheckSettings,
     ) -> Arc<TargetCheck> {
-        let similar = self.similar(&key).map(|(_, check)| check.claims.locked().inherited());
-        let claims = similar.max_by_key(RoleClaims::updated).unwrap_or_default();
+        let same_host = self.similar(&key).filter(|(other, _)| other.hosts == key.hosts);
+        let claims = same_host.map(|(_, check)| check.claims.locked().inherited());
+        let claims = claims.max_by_key(RoleClaims::updated).unwrap_or_default();
         let check = Arc::new(TargetCheck {
             endpoint: endpoint.clone(),
             health: ActiveHealth { host: None, ..settings.health.clone() },
@@ -334,7 +335,7 @@ fn check_id(endpoint: &Endpoint, settings: &CheckSettings) -> u64 {
     if options.selects_role {
         text.push_str("\nrole");
     }
-    if options.is_exclusive {
+    if options.is_exclusive() {
         text.push_str("\nexclusive");
     }
     if !options.expect_body.is_empty() {
@@ -369,6 +370,13 @@ pub(crate) fn settings(
         is_host_given: health.host.is_some(),
         sends_target_host: rule.forwarding.sends_target_host && health.probe != Probe::Tcp,
     })
+}
+
+/// A digest of what the rule's checks ask, apart from their timing.
+pub(crate) fn question(rule: &Rule) -> u64 {
+    let asked = |CheckSettings { health, .. }| (health.probe, health.host, health.options);
+    let by_priority = [0, 1].map(|priority| settings(rule, priority, None).map(asked));
+    hash::identity(format!("{by_priority:?}").as_bytes())
 }
 
 /// The `Host` that the rule sends to a target with this TLS server name, if the rule determines it.

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use tradewind_model::lock::Locked;
+use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::{CheckDowntime, HostCheck, TargetCheck};
@@ -33,6 +34,7 @@ pub(crate) struct ProbeRound {
 impl ProbeRound {
     /// Probes the target for the host whose turn it is.
     pub(crate) async fn run_shared(&self, probe: impl AsyncFn(&HostCheck) -> Probed) {
+        let began = self.clock.now();
         let hosts = self.shared_hosts();
         let mut failure = None;
         for (at, host) in hosts.iter().enumerate() {
@@ -43,13 +45,13 @@ impl ProbeRound {
                     self.record_for_host(failed, false);
                 }
                 self.record_for_host(host, true);
-                return self.record_for_all(Ok(()));
+                return self.record_for_all(Ok(()), began);
             }
         }
 
         if let Some(failure) = failure {
             CheckDowntime::record(&mut self.check.downtime.locked(), failure, self.clock.now());
-            self.record_for_all(Err(failure));
+            self.record_for_all(Err(failure), began);
         }
     }
 
@@ -110,10 +112,10 @@ impl ProbeRound {
         Some(result)
     }
 
-    fn record_for_all(&self, result: Result<(), ProbeFailure>) {
+    fn record_for_all(&self, result: Result<(), ProbeFailure>, began: Moment) {
         let healthy = result.is_ok();
         let changed = self.check.record(healthy);
-        self.check.record_role(result, self.clock.now());
+        self.check.record_role(result, began, self.clock.now());
         if healthy {
             self.check.passed(changed, self.clock.now());
             if !self.check.is_down() {

@@ -16,6 +16,7 @@ use tradewind_routing::pools::{PoolUsers, Pools};
 use super::shared_lists::SharedLists;
 use super::{RouteChange, RoutesState};
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic, TargetList, Upstreams};
+use crate::routes::roles::elections::Owner;
 
 /// The pools of a node, and the rules that use them.
 #[derive(Default)]
@@ -99,7 +100,7 @@ impl RoutesState {
     }
 
     /// The target list of a rule, including the targets of its pools. Similar rules share one list.
-    pub(super) fn target_list(&mut self, id: &RuleId, rule: &Rule) -> Arc<TargetList> {
+    pub(super) fn target_list(&mut self, owner: Owner<'_>, rule: &Rule) -> Arc<TargetList> {
         if let Some(list) = self.pools.lists.find(rule) {
             return list;
         }
@@ -109,7 +110,7 @@ impl RoutesState {
             expect_distances(targets, &self.region);
         }
 
-        let list = self.compile_targets(id, joined.as_deref().unwrap_or(rule));
+        let list = self.compile_targets(owner, joined.as_deref().unwrap_or(rule));
         let list = Arc::new(TargetList { joined, ..list });
         self.pools.lists.add(rule, &list);
         list
@@ -133,7 +134,7 @@ impl RoutesState {
 
     /// Replaces a route by one that has the present targets of its pools and names.
     pub(super) fn renew_targets(&mut self, held: &ActiveRoute) {
-        let list = self.target_list(&held.id, &held.rule);
+        let list = self.target_list(Owner::Active(&held.id), &held.rule);
 
         let mut rule = held.rule.clone();
         let mut departed = held.departed_stats();

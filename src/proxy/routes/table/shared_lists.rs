@@ -46,9 +46,11 @@ impl SharedLists {
         list.names.iter().all(|(name, replicas)| name.replicas() == *replicas).then_some(list)
     }
 
-    /// Makes a rule's list available for sharing, if it has pools or several replicas.
+    /// Makes a rule's list available for sharing, if it has pools or several replicas. An election
+    /// belongs to one rule, so a list that has one is not shared.
     pub(super) fn add(&mut self, rule: &Rule, list: &Arc<TargetList>) {
         if (rule.pools.is_some() || !list.target_indexes.is_empty())
+            && !rule.health.has_election()
             && let Some(source) = ListOrigin::of(rule)
         {
             let lists = self.0.entry(source).or_default();

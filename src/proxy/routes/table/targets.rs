@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tradewind_model::ids::RuleId;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Rule, Target};
 use tradewind_routing::balance::levels::Level;
@@ -13,16 +12,19 @@ use tradewind_routing::balance::{TargetCell, hash, levels, sets};
 
 use super::RoutesState;
 use super::predecessors::PreviousTargets;
-use crate::routes::active::{ActiveRoute, KnownTarget, ResolvedName, TargetList, Upstream};
-use crate::routes::checks::{ExclusiveRole, HostCheck};
+use crate::routes::active::{KnownTarget, ResolvedName, TargetList, Upstream};
+use crate::routes::checks::HostCheck;
 use crate::routes::last_error::LastError;
+use crate::routes::roles::elections::Owner;
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
 use crate::upstream::endpoint::{Endpoint, RelayFallback, TargetKey};
 use crate::upstream::names::Replica;
 
 impl RoutesState {
     /// Compiles the target list of a rule, which must already be joined with its pools.
-    pub(super) fn compile_targets(&mut self, id: &RuleId, rule: &Rule) -> TargetList {
+    pub(super) fn compile_targets(&mut self, owner: Owner<'_>, rule: &Rule) -> TargetList {
+        let (Owner::Active(id) | Owner::Relayed(id)) = owner;
+
         // Look up the replicas, the failover levels and the sets of the targets.
         let resolve = |target: &Target| self.names.resolved(&target.address, &self.region);
         let names: Vec<_> = rule.targets().iter().map(resolve).collect();
@@ -72,7 +74,7 @@ impl RoutesState {
             }
         }
 
-        share_exclusive_role(&mut upstreams, replaced.as_deref());
+        self.elections.assign_seats(owner, rule, &mut upstreams, &target_indexes);
 
         // Extend the levels and the sticky cookie to the replicas.
         let steering = steering.map(|steering| steering.of_replicas(&target_indexes));
@@ -212,25 +214,6 @@ impl RoutesState {
             cell.hint(net);
         }
         (cell, last_error)
-    }
-}
-
-/// Makes the upstreams whose checks select an exclusive role compete for it.
-fn share_exclusive_role(upstreams: &mut [Upstream], replaced: Option<&ActiveRoute>) {
-    let member = |upstream: &Upstream| {
-        let check = upstream.check.clone().filter(|check| check.health.options.is_exclusive)?;
-        Some((upstream.known.replica_identity, check))
-    };
-    let members: Vec<_> = upstreams.iter().filter_map(member).collect();
-    if members.is_empty() {
-        return;
-    }
-
-    let replaced =
-        replaced.and_then(|route| route.payload.upstreams.iter().find_map(|it| it.role.clone()));
-    let role = ExclusiveRole::new(members, replaced);
-    for upstream in upstreams.iter_mut().filter(|upstream| member(upstream).is_some()) {
-        upstream.role = Some(role.clone());
     }
 }
 

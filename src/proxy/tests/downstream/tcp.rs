@@ -21,6 +21,7 @@ use crate::tests::relays::requests::{address, knowing, relay};
 use crate::tests::test_proxy::{
     Setup, TEST_TIMEOUT, TestProxy, closed_port, eventually, forward, read_all, read_until, status,
 };
+use crate::tests::upstream::roles::{DEAD, PRIMARY, REPLICA, exclusive, observe};
 
 const BROKER: &str = "mqtt.shop.example";
 
@@ -418,6 +419,31 @@ fn tcp_connection_closes_when_target_is_removed_or_unhealthy() {
             edited.action = forward(&[closed_port()]).action;
             node.proxy.put("one", edited);
         }
+        client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(server.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+}
+
+#[test]
+fn tcp_connection_closes_when_target_loses_role_but_not_when_it_is_down() {
+    for is_relayed in [false, true] {
+        let node = Node::start(is_relayed, |data, _| {
+            data["health"] = exclusive("1h")["health"].take();
+            let other = json!({ "url": format!("tcp://{}", closed_port()) });
+            data["targets"].as_array_mut().unwrap().push(other);
+        });
+        let checking = node.relay.as_ref().unwrap_or(&node.proxy);
+        observe(&node.proxy, &[PRIMARY, REPLICA]);
+        observe(checking, &[PRIMARY, REPLICA]);
+        let (mut client, mut server) = node.establish();
+
+        observe(checking, &[DEAD, REPLICA]);
+        // The subject is that nothing happens during several looks at the target.
+        client.set_read_timeout(Some(Duration::from_millis(400))).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+
+        observe(checking, &[PRIMARY, PRIMARY]);
         client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
         assert_eq!(server.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);

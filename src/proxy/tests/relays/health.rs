@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Network;
 use tradewind_model::rule::{ActiveHealth, Balance, Probe, Rule};
+use tradewind_routing::role::history::CheckResult;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::requests::{address, first, knowing, node, only_from_sin, post, relay};
@@ -21,7 +22,7 @@ use crate::routes::prober::Prober;
 use crate::routes::table::RoutesState;
 use crate::tests::balance::replicas::{self, named};
 use crate::tests::test_proxy::{Origin, Setup, TestProxy, echo, eventually, field, ok, status};
-use crate::tests::upstream::roles::{DEAD, PRIMARY, REPLICA, exclusive, observe};
+use crate::tests::upstream::roles::{DEAD, ERROR, PRIMARY, REPLICA, exclusive, observe};
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
@@ -145,7 +146,8 @@ fn node_follows_exclusive_role_through_relay() {
     let relay = relay(rule.clone(), &Arc::default());
     let node = PollingNode::start(rule, &[address(&relay)]);
     let wait_for_claims = |expected: [bool; 2]| {
-        let claims = || node.checks.iter().map(|check| check.claim().since().is_some());
+        let claims =
+            || node.checks.iter().map(|check| check.role_result().result == CheckResult::Pass);
         eventually("the node follows its relay", || claims().eq(expected));
     };
 
@@ -158,15 +160,33 @@ fn node_follows_exclusive_role_through_relay() {
     assert_eq!(replicas::at(&node.proxy.get()), 3);
 
     // The old primary restarts.
-    observe(&relay, &[DEAD, PRIMARY]);
-    wait_for_claims([false, true]);
-    observe(&relay, &[PRIMARY, PRIMARY]);
-    wait_for_claims([true, true]);
-    assert_eq!(replicas::at(&node.proxy.get()), 3);
+    for failure in [DEAD, ERROR] {
+        observe(&relay, &[failure, PRIMARY]);
+        wait_for_claims([false, true]);
+        observe(&relay, &[PRIMARY, PRIMARY]);
+        wait_for_claims([true, true]);
+        assert_eq!(replicas::at(&node.proxy.get()), 3);
+    }
 
     observe(&relay, &[REPLICA, Err(ProbeFailure::Busy)]);
     node.wait_until_down(&[true, true]);
     eventually("the holder is only busy", || node.checks[1].is_busy());
+}
+
+#[test]
+fn relay_without_history_follows_choice_of_node() {
+    let (_, servers) = replicas::servers(&[named, named]);
+    let mut data = exclusive("1h");
+    let target = |it: &Origin| json!({ "url": format!("http://{}", it.address), "region": "sin", "via": "region" });
+    data["targets"] = servers.iter().map(target).collect();
+    let rule = rule_data_from_json("one", &data).unwrap().rule;
+    let relay = relay(rule.clone(), &Arc::default());
+    let node = first(rule, &[address(&relay)]);
+
+    observe(&node, &[DEAD, PRIMARY]);
+    observe(&relay, &[PRIMARY, PRIMARY]);
+
+    assert_eq!(replicas::at(&node.get()), 3);
 }
 
 #[test]

@@ -113,6 +113,7 @@ pub(super) fn of_value(message: &MessageType, field: &FieldDescriptor) -> Option
         ("Target", "protocol") => words_in_any_case(&["http/1.1"]),
         ("Target", "via") => json!({ "enum": ["region", "fallback"] }),
         ("RuleData", "hostHeader") => json!({ "enum": ["client", "target"] }),
+        (_, "exclusiveBy") => json!({ "enum": ["region"] }),
         (_, "startTls") => json!({ "enum": ["postgres"] }),
         ("RateLimit", "scope") => json!({ "enum": ["node", "fleet"] }),
         ("Compression", "codings") => json!({ "enum": ["zstd", "br", "gzip"] }),

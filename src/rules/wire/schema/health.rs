@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use tradewind_model::limits::{CHECK_THRESHOLD, CONDITIONS, LABEL_BYTES};
-use tradewind_model::rule::CheckOptions;
-use tradewind_model::rule::{ActiveHealth, Health, Outlier, Probe, Thresholds};
+use tradewind_model::rule::{
+    ActiveHealth, CheckOptions, Exclusivity, Health, Outlier, Probe, Target, Thresholds,
+};
 
 use super::policies::deadline;
 use crate::schema::hidden;
@@ -50,12 +51,7 @@ fn check(
     if let Some(probe) = &probe {
         refuse_useless_fields(&section, probe, findings);
     }
-    // An invalid `selectsRole` has its own error.
-    let lacks_role = matches!(section.tree("selectsRole"), None | Some(Tree::Flag(false)));
-    if options.is_exclusive && lacks_role {
-        let error = InvalidValue::new("only a role can be exclusive").code(ProblemCode::Conflict);
-        findings.add(&section.pointer_to("exclusive"), error.hint("add selectsRole: true"));
-    }
+    check_role(&section, &options, state, findings);
 
     // Apply the defaults, and refuse a written timeout that exceeds the interval.
     let are_comparable = timeout.is_some() && interval.is_some() == section.has("interval");
@@ -132,7 +128,68 @@ fn check_options(
         expect: active.read("expect", dialogue_text, findings).unwrap_or_default(),
         expect_body: active.read("expectBody", dialogue_text, findings).unwrap_or_default(),
         selects_role: active.flag("selectsRole", findings).unwrap_or_default(),
-        is_exclusive: active.flag("exclusive", findings).unwrap_or_default(),
+        exclusivity: exclusivity(active, findings),
+    }
+}
+
+fn exclusivity(check: &mut Section<'_>, findings: &mut Findings) -> Exclusivity {
+    let only_region = |text: &str| match text {
+        "region" => Ok("region"),
+        _ => Err(InvalidValue::new(format!("invalid value {}: expected region", quoted(text)))),
+    };
+    let by_region = check.read("exclusiveBy", only_region, findings);
+
+    match check.flag("exclusive", findings) {
+        Some(true) if by_region.is_some() => Exclusivity::Region,
+        Some(true) => Exclusivity::Target,
+        Some(false) => Exclusivity::Shared,
+        None => Exclusivity::Unstated,
+    }
+}
+
+/// Refuses role settings that lack their counterparts. An invalid value has its own error.
+fn check_role(
+    check: &Section<'_>,
+    options: &CheckOptions,
+    state: &ReadState,
+    findings: &mut Findings,
+) {
+    let is_off = |key| matches!(check.tree(key), None | Some(Tree::Flag(false)));
+    let mut refuse = |key, code, detail: &str, hint: &str| {
+        findings.add(&check.pointer_to(key), InvalidValue::new(detail).code(code).hint(hint));
+    };
+
+    if options.is_exclusive() && is_off("selectsRole") {
+        let detail = "only a role can be exclusive";
+        refuse("exclusive", ProblemCode::Conflict, detail, "add selectsRole: true");
+    }
+    if check.has("exclusiveBy") && is_off("exclusive") {
+        let detail = "applies only to an exclusive role";
+        refuse("exclusiveBy", ProblemCode::Conflict, detail, "set exclusive: true");
+    }
+    if options.selects_role && !check.has("exclusive") && state.is_new() {
+        let detail = "does not say whether several targets may have the role";
+        let hint = "add `exclusive: true` for a primary, or `exclusive: false` for replicas";
+        refuse("selectsRole", ProblemCode::Unsafe, detail, hint);
+    }
+}
+
+/// Refuses listed targets without a region, if their role is exclusive by region.
+pub(super) fn require_regions(
+    data: &Section<'_>,
+    health: &Health,
+    targets: &[Target],
+    findings: &mut Findings,
+) {
+    let is_by_region = |target: &&Target| {
+        let check = health.check_of(target.priority);
+        check.is_some_and(|check| check.options.exclusivity == Exclusivity::Region)
+    };
+
+    if let Some(target) = targets.iter().filter(is_by_region).find(|it| it.region.is_empty()) {
+        let detail = format!("{} has no region, which `exclusiveBy` requires", target.address);
+        let error = InvalidValue::new(detail).code(ProblemCode::Conflict);
+        findings.add(&data.pointer_to("targets"), error.hint("set `region` in every target"));
     }
 }
 
@@ -266,6 +323,13 @@ mod tests {
             ("health: { active: { tcp: true, statuses: [200] } }", "sends no request"),
             ("health: { active: { grpc: {}, statuses: [200] } }", "only passes on SERVING"),
             ("health: { active: { path: /, exclusive: true } }", "add selectsRole"),
+            ("health: { active: { path: /, selectsRole: true } }", "`exclusive: false` for"),
+            ("health: { active: { path: /, exclusiveBy: region } }", "set exclusive: true"),
+            ("health: { active: { path: /, exclusiveBy: zone } }", "expected region"),
+            (
+                "health: { active: { path: /, selectsRole: true, exclusive: true, exclusiveBy: region } }",
+                "has no region",
+            ),
             ("health: { active: { path: /, expect: ok } }", "uses `expectBody`"),
             ("health: { active: { tcp: true, expectBody: ok } }", "uses `expect`"),
             ("health: { active: { grpc: {}, expectBody: ok } }", "only passes on SERVING"),

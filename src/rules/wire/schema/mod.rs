@@ -86,6 +86,7 @@ pub(crate) fn read_data(
     // Check the policies against the targets.
     if let Some(Action::Forward(targets)) = &action {
         refuse_grpc_over_http1(&data, &health, targets, findings);
+        health::require_regions(&data, &health, targets, findings);
         // Skip the regions after an earlier problem, because they or the targets may be incomplete.
         if let Some(options) = &balance_options
             && findings.count() == known_problems

@@ -39,10 +39,11 @@ pub enum HazardKind {
     OpenedPath,
 }
 
-/// Returns the unsafe settings of one stored version of a rule. This validates a protecting rule,
+/// Returns the unsafe settings of one stored version of a rule. This may validate the rule,
 /// which is slow.
 pub fn of_settings(id: &RuleId, version: &RuleVersion) -> Vec<Hazard> {
-    let problems = if version.protects { unsafe_settings(version.bytes()) } else { Vec::new() };
+    let problems =
+        if version.may_be_unsafe() { unsafe_settings(version.bytes()) } else { Vec::new() };
     let hazard = |Problem { pointer, detail, hint, .. }| Hazard {
         kind: HazardKind::Setting,
         rule: id.clone(),

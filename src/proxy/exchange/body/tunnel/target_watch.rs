@@ -1,5 +1,5 @@
-//! Detects that the target of a tunnel has failed its health check, lost its role or left its
-//! rule, for `connections.closeWithTarget`.
+//! Detects that the target of a tunnel has lost an exclusive role. With `connections.closeWithTarget`,
+//! also detects that it has failed its health check or left its rule.
 //!
 //! A thread runs one task for each watched target, however many tunnels lead to it.
 
@@ -16,6 +16,7 @@ use tradewind_model::ids::RuleId;
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, KnownTarget, Upstream};
 use crate::routes::relay_routes::settings_digest;
+use crate::routes::roles::elections::SeatWatch;
 use crate::routes::sites::Routes;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,6 +32,7 @@ struct Key {
     /// The digest of the target's settings, for a relayed tunnel. It is part of the key because the
     /// sending node may use another version of the rule.
     relayed_settings: Option<u64>,
+    closes_with_target: bool,
 }
 
 thread_local! {
@@ -39,22 +41,25 @@ thread_local! {
 }
 
 impl TargetWatch {
-    /// Watches the target with this index. Returns `None` unless the rule has `closeWithTarget`.
+    /// Watches the target with this index. Returns `None` if nothing about it can end a tunnel.
     pub(crate) fn begin(
         worker: &Rc<Worker>,
         route: &ActiveRoute,
         index: usize,
         is_relayed: bool,
     ) -> Option<TargetWatch> {
-        if !route.payload.policy.forwarding.closes_with_target {
+        let upstream = &route.payload.upstreams[index];
+        let closes_with_target = route.payload.policy.forwarding.closes_with_target;
+        if !closes_with_target && upstream.role.is_none() {
             return None;
         }
 
-        let target = &route.payload.upstreams[index].known;
+        let target = &upstream.known;
         let key = Key {
             rule: route.id.clone(),
             replica: target.replica_identity,
             relayed_settings: is_relayed.then(|| settings_digest(route, index)),
+            closes_with_target,
         };
 
         WATCHED.with_borrow_mut(|watched| {
@@ -64,6 +69,7 @@ impl TargetWatch {
                     worker.clone(),
                     key.clone(),
                     target.clone(),
+                    SeatWatch::of(&route.id, upstream, is_relayed),
                     tunnels.clone(),
                 ));
                 tunnels
@@ -79,15 +85,26 @@ impl TargetWatch {
     }
 }
 
-async fn run(worker: Rc<Worker>, key: Key, target: Arc<KnownTarget>, tunnels: watch::Sender<()>) {
-    while !tunnels.is_closed() {
-        let Some(route) = current_route(&worker.routes.load(), &key, &target) else { break };
+async fn run(
+    worker: Rc<Worker>,
+    key: Key,
+    target: Arc<KnownTarget>,
+    seat: Option<SeatWatch>,
+    tunnels: watch::Sender<()>,
+) {
+    let has_left = || {
+        let route = current_route(&worker.routes.load(), &key, &target);
+        route.is_none_or(|route| is_gone(&route, &target))
+    };
 
+    while !tunnels.is_closed() {
         // React to a new holder of an exclusive role immediately, because the previous holder still
         // acknowledges writes.
-        let role = route.payload.upstreams.iter().find_map(|upstream| upstream.role.as_deref());
-        let role_change = role.map(|role| role.changed.notified());
-        if is_gone(&route, &target) {
+        let role = seat.as_ref().and_then(|seat| seat.role(&worker.routes.load().elections));
+        let role_change = role.as_ref().map(|role| role.changed.notified());
+        let has_lost_role =
+            seat.as_ref().zip(role.as_ref()).is_some_and(|(seat, role)| seat.has_lost(role));
+        if has_lost_role || key.closes_with_target && has_left() {
             break;
         }
 

@@ -1,0 +1,171 @@
+//! Keeps the election of each rule through edits, renames and restarts.
+//!
+//! Each target list has its own [`ExclusiveRole`], which begins with a copy of the rule's election.
+//! A version that fails to activate therefore does not disturb the active one.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::Notify;
+use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
+use tradewind_model::rule::Rule;
+use tradewind_routing::role::{Election, InUse};
+
+use super::exclusive::{ExclusiveRole, RoleSeat, Server, identity};
+use crate::routes::active::{ActiveRoute, Upstream};
+use crate::routes::checks;
+
+/// Elections by the names of their owners.
+pub type SavedElections = BTreeMap<String, Election>;
+
+/// The elections of a node.
+#[derive(Default)]
+pub struct Elections {
+    current: Mutex<BTreeMap<String, Arc<ExclusiveRole>>>,
+    /// The elections of the previous process whose rules are not active yet.
+    restored: Mutex<SavedElections>,
+    unsaved: Arc<Notify>,
+}
+
+/// The versions of a rule that share an election.
+#[derive(Clone, Copy)]
+pub(crate) enum Owner<'r> {
+    /// The version that the node's own clients use.
+    Active(&'r RuleId),
+    /// The versions that a relay serves only to other nodes, which may lack targets.
+    Relayed(&'r RuleId),
+}
+
+/// Follows the member of an open connection through the later versions of its rule.
+pub(crate) struct SeatWatch {
+    owner: String,
+    lineage: u64,
+    replica_identity: u64,
+    member: u64,
+    is_relayed: bool,
+}
+
+impl Owner<'_> {
+    fn name(self) -> String {
+        match self {
+            Owner::Active(id) => id.to_string(),
+            Owner::Relayed(id) => format!("{id} (relayed)"),
+        }
+    }
+}
+
+impl Elections {
+    /// Sets the elections with which rules begin. Call this before the first rule is applied.
+    pub fn restore(&self, saved: SavedElections) {
+        *self.restored.locked() = saved;
+    }
+
+    /// The present state of all elections.
+    pub fn snapshot(&self) -> SavedElections {
+        let current = self.current.locked();
+        current
+            .iter()
+            .map(|(owner, role)| (owner.clone(), role.election.locked().clone()))
+            .collect()
+    }
+
+    /// Notified when the state that survives a restart may have changed.
+    pub fn unsaved(&self) -> &Notify {
+        &self.unsaved
+    }
+
+    /// Makes the upstreams of a new list compete for the role, if their checks have an election.
+    /// `target_indexes` maps them to the targets of `rule`.
+    pub(crate) fn assign_seats(
+        &self,
+        owner: Owner<'_>,
+        rule: &Rule,
+        upstreams: &mut [Upstream],
+        target_indexes: &[usize],
+    ) {
+        let with_targets = upstreams.iter_mut().zip(target_indexes);
+        let (seated, servers): (Vec<_>, Vec<_>) = with_targets
+            .filter_map(|(upstream, &index)| {
+                let server = Server::of(upstream, &rule.targets()[index])?;
+                Some((upstream, server))
+            })
+            .unzip();
+        if servers.is_empty() {
+            return;
+        }
+
+        let (mut election, lineage) = self.predecessor(&owner.name(), &servers);
+        let is_stated = servers.iter().any(|it| it.check.health.options.is_exclusive());
+        election.follow_rule(checks::question(rule), is_stated);
+
+        let role = ExclusiveRole::start(servers, election, lineage, self.unsaved.clone());
+        for (upstream, server) in seated.into_iter().zip(&role.servers) {
+            let member = identity(&server.member);
+            upstream.role = Some(Arc::new(RoleSeat { role: role.clone(), member }));
+        }
+    }
+
+    /// Records the route that an owner uses from now on.
+    pub(crate) fn set_route(&self, owner: Owner<'_>, route: Option<&ActiveRoute>) {
+        let with_election = route.filter(|route| route.rule.health.has_election());
+        let seat = with_election
+            .and_then(|it| it.payload.upstreams.iter().find_map(|it| it.role.as_ref()));
+
+        let mut current = self.current.locked();
+        if let Some(seat) = seat {
+            self.restored.locked().remove(&owner.name());
+            current.insert(owner.name(), seat.role.clone());
+        } else if current.is_empty() || current.remove(&owner.name()).is_none() {
+            return;
+        }
+        self.unsaved.notify_one();
+    }
+
+    /// The election that a new list continues, and its lineage. A rule that has none yet, such as a
+    /// renamed one, copies that of another rule which has all of its checks.
+    fn predecessor(&self, owner: &str, servers: &[Server]) -> (Election, u64) {
+        let copy = |role: &Arc<ExclusiveRole>| (role.election.locked().clone(), role.lineage);
+        let restored = || Some((self.restored.locked().get(owner)?.clone(), rand::random()));
+        let has_all_checks = |role: &&Arc<ExclusiveRole>| {
+            let has =
+                |new: &Server| role.servers.iter().any(|it| Arc::ptr_eq(&it.check, &new.check));
+            servers.iter().all(has)
+        };
+
+        let own = self.current.locked().get(owner).map(copy);
+        own.or_else(restored)
+            .or_else(|| servers[0].check.roles().iter().rfind(has_all_checks).map(copy))
+            .unwrap_or_else(|| (Election::default(), rand::random()))
+    }
+}
+
+impl SeatWatch {
+    /// Returns `None` if the upstream takes part in no election.
+    pub(crate) fn of(rule: &RuleId, upstream: &Upstream, is_relayed: bool) -> Option<SeatWatch> {
+        let seat = upstream.role.as_ref()?;
+        Some(SeatWatch {
+            owner: Owner::Active(rule).name(),
+            lineage: seat.role.lineage,
+            replica_identity: upstream.known.replica_identity,
+            member: seat.member,
+            is_relayed,
+        })
+    }
+
+    /// The present election of the rule, even if it has been renamed.
+    pub(crate) fn role(&self, elections: &Elections) -> Option<Arc<ExclusiveRole>> {
+        let current = elections.current.locked();
+        let of_lineage = || current.values().find(|role| role.lineage == self.lineage);
+        current.get(&self.owner).or_else(of_lineage).cloned()
+    }
+
+    /// Whether the connection's member has lost `role`. A relay that knows no holder leaves that to
+    /// the client's node.
+    pub(crate) fn has_lost(&self, role: &ExclusiveRole) -> bool {
+        let server = role.servers.iter().find(|it| it.replica_identity == self.replica_identity);
+        let member = server.map_or(self.member, |server| identity(&server.member));
+        role.in_use() != InUse::Passing
+            && role.holder().map_or(!self.is_relayed, |holder| holder != member)
+    }
+}

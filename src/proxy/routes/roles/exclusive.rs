@@ -1,0 +1,186 @@
+//! Runs the election of an exclusive role among the targets of one list.
+//!
+//! The prober reviews the election after each result, so a request only reads the outcome.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::Notify;
+use tradewind_model::lock::Locked;
+use tradewind_model::rule::{Exclusivity, Target};
+use tradewind_routing::balance::hash;
+use tradewind_routing::role::history::CheckResult;
+use tradewind_routing::role::{Election, InUse};
+
+use crate::routes::active::Upstream;
+use crate::routes::checks::HostCheck;
+
+// The values of `ExclusiveRole::holder` and `ExclusiveRole::used` that identify no member.
+const NOBODY: u64 = 0;
+const UNDECIDED: u64 = 1;
+const PASSING: u64 = 2;
+
+/// The role that only one member of a list may have.
+#[derive(Debug)]
+pub(crate) struct ExclusiveRole {
+    pub(super) servers: Vec<Server>,
+    pub(super) election: Mutex<Election>,
+    /// A random number that stays the same through edits and renames of the rule.
+    pub(super) lineage: u64,
+    /// The identity of the member that holds the role.
+    holder: AtomicU64,
+    /// The identity of the member that is in use.
+    used: AtomicU64,
+    /// Notified when `holder` or `used` changes.
+    pub(crate) changed: Notify,
+    /// Notified when the state that survives a restart changes.
+    unsaved: Arc<Notify>,
+}
+
+/// A target or replica that takes part in an election.
+#[derive(Debug)]
+pub(super) struct Server {
+    /// The name of its member: a URL, a URL with an address, or a region.
+    pub(super) member: String,
+    pub(super) replica_identity: u64,
+    pub(super) check: Arc<HostCheck>,
+}
+
+/// The place of one target or replica in an election.
+#[derive(Debug)]
+pub(crate) struct RoleSeat {
+    pub(super) role: Arc<ExclusiveRole>,
+    /// The identity of its member.
+    pub(super) member: u64,
+}
+
+impl Server {
+    /// Returns `None` if the upstream's check has no election.
+    pub(super) fn of(upstream: &Upstream, target: &Target) -> Option<Server> {
+        let check = upstream.check.clone().filter(|it| it.health.options.has_election())?;
+        let url = &upstream.known.text;
+
+        let is_by_region = check.health.options.exclusivity == Exclusivity::Region;
+        let member = match upstream.known.endpoint.ip() {
+            _ if is_by_region && !target.region.is_empty() => {
+                format!("region {}", target.region.to_lowercase())
+            }
+            Some(address) => format!("{url} ({address})"),
+            None => url.to_string(),
+        };
+        Some(Server { member, replica_identity: upstream.known.replica_identity, check })
+    }
+
+    /// The members for which this server's result counts. A name that does not resolve, as just after
+    /// a restart, stands in for its known addresses, so that they keep the role and their marks.
+    fn members(&self, election: &Election) -> Vec<String> {
+        let is_address = |name: &&str| {
+            name.strip_prefix(&self.member).is_some_and(|address| address.starts_with(" ("))
+        };
+        let is_unresolved = self.check.endpoint.is_unresolved();
+        let known = election.members().take_while(|_| is_unresolved).filter(is_address);
+
+        let addresses = Vec::from_iter(known.map(str::to_owned));
+        if addresses.is_empty() { vec![self.member.clone()] } else { addresses }
+    }
+}
+
+impl ExclusiveRole {
+    /// Continues `election` among these servers.
+    pub(super) fn start(
+        servers: Vec<Server>,
+        election: Election,
+        lineage: u64,
+        unsaved: Arc<Notify>,
+    ) -> Arc<ExclusiveRole> {
+        let role = Arc::new(ExclusiveRole {
+            servers,
+            holder: election.holder().map_or(NOBODY, identity).into(),
+            used: UNDECIDED.into(),
+            election: Mutex::new(election),
+            lineage,
+            changed: Notify::new(),
+            unsaved,
+        });
+
+        for server in &role.servers {
+            server.check.join_role(&role);
+        }
+        role.review();
+        role
+    }
+
+    /// Chooses the holder from the present results, and asks for those that are missing.
+    pub(crate) fn review(&self) {
+        let mut election = self.election.locked();
+        let saved = election.restarted();
+
+        let members = Vec::from_iter(self.servers.iter().map(|it| it.members(&election)));
+        election.review(self.servers.iter().zip(&members).flat_map(|(server, members)| {
+            let seen = server.check.role_result();
+            members.iter().map(move |member| (member.as_str(), seen))
+        }));
+        self.publish(&election);
+
+        let awaited = election.awaited();
+        for (server, members) in self.servers.iter().zip(&members) {
+            // A first probe is under way anyway.
+            if members.iter().any(|member| awaited.contains(&member.as_str()))
+                && server.check.role_result().result != CheckResult::Unknown
+            {
+                server.check.hurry_role();
+            }
+        }
+
+        if election.restarted() != saved {
+            self.unsaved.notify_one();
+        }
+    }
+
+    /// The identity of the member that holds the role. That member may be down.
+    pub(super) fn holder(&self) -> Option<u64> {
+        Some(self.holder.load(Relaxed)).filter(|holder| *holder != NOBODY)
+    }
+
+    pub(super) fn in_use(&self) -> InUse {
+        match self.used.load(Relaxed) {
+            NOBODY => InUse::Nobody,
+            UNDECIDED => InUse::Undecided,
+            PASSING => InUse::Passing,
+            _ => InUse::Holder,
+        }
+    }
+
+    fn publish(&self, election: &Election) {
+        let holder = election.holder().map_or(NOBODY, identity);
+        let used = match election.in_use() {
+            InUse::Holder => holder,
+            InUse::Passing => PASSING,
+            InUse::Undecided => UNDECIDED,
+            InUse::Nobody => NOBODY,
+        };
+
+        let has_moved = self.holder.swap(holder, Relaxed) != holder;
+        if self.used.swap(used, Relaxed) != used || has_moved {
+            self.changed.notify_waiters();
+        }
+        if let Some(holder) = election.holder().filter(|_| has_moved) {
+            let check = &self.servers[0].check.health.probe;
+            tracing::info!(holder, %check, "target now holds the exclusive role");
+        }
+    }
+}
+
+impl RoleSeat {
+    /// Whether the target may get traffic, provided that it passes its check.
+    #[inline]
+    pub(super) fn is_used(&self) -> bool {
+        [self.member, PASSING].contains(&self.role.used.load(Relaxed))
+    }
+}
+
+/// The number that stands for a member's name on the request path.
+pub(super) fn identity(member: &str) -> u64 {
+    hash::identity(member.as_bytes())
+}
