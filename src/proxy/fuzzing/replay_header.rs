@@ -40,7 +40,7 @@ mod tests {
     proptest! {
         #[test]
         fn accepted_header_means_the_same_when_written_again(
-            value in r#"((region|app|instance|state) ?=( ?[a=,]{0,3}| ?"[a;, =]{0,4}"|")[ ;]{0,2}){1,4}"#,
+            value in r#"((region|app|instance|state) ?=( ?[a=,]{0,3}| ?"[a;, =]{0,4}"|")[ ;,]{0,2}){1,4}"#,
         ) {
             check(value.as_bytes());
         }

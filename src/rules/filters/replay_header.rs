@@ -1,7 +1,8 @@
 //! Parses the header with which a target asks for a replay, such as `region=primary;state=write`.
 //!
 //! The syntax is a subset of Fly.io's `fly-replay`. Anything outside it is an error, because
-//! ignoring a key could send a write to the wrong place.
+//! ignoring a key could send a write to the wrong place. For the same reason, a name or an instance
+//! must not contain anything that could have been meant as a further key.
 
 /// The maximum length of the header's value.
 pub const MAX_BYTES: usize = 1_024;
@@ -51,19 +52,26 @@ impl<'h> ReplayInstruction<'h> {
         if names.is_empty() && instance.is_none() || names.contains(&"") || instance == Some("") {
             return Err("the replay header does not name a destination");
         }
+        if !names.iter().chain(&instance).all(|name| is_single_name(name)) {
+            return Err(MALFORMED);
+        }
         Ok(ReplayInstruction { names, instance, state })
     }
 }
 
 const MALFORMED: &str = "the replay header is malformed";
 
-/// Splits the text at each semicolon outside quotes.
+/// Splits the text at each semicolon or comma outside quotes.
 fn pairs(text: &str) -> impl Iterator<Item = &str> {
     let mut is_quoted = false;
     text.split(move |letter| {
         is_quoted ^= letter == '"';
-        letter == ';' && !is_quoted
+        matches!(letter, ';' | ',') && !is_quoted
     })
+}
+
+fn is_single_name(name: &str) -> bool {
+    !name.contains(['=', ';', ',', ' ', '\t'])
 }
 
 fn unquoted(value: &str) -> &str {
@@ -72,6 +80,8 @@ fn unquoted(value: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -81,6 +91,7 @@ mod tests {
             ("region=iad;state=captured_write", &["iad"], None, Some("captured_write")),
             ("instance=148e21ea7d7389", &[], Some("148e21ea7d7389"), None),
             ("app=api; instance=10.0.0.7:80;", &["api"], Some("10.0.0.7:80"), None),
+            ("app=api,instance=10.0.0.7:80", &["api"], Some("10.0.0.7:80"), None),
             (r#"region="iad, ord";state="a;b=c""#, &["iad", "ord"], None, Some(r#""a;b=c""#)),
         ] {
             let expected = ReplayInstruction { names: names.to_vec(), instance, state };
@@ -102,10 +113,40 @@ mod tests {
             "region=a;region=b",
             "region=a;app=b",
             "region=a;elsewhere=true",
+            "region=a,elsewhere=true",
+            "region=a, region=b",
+            "region=a,b",
+            r#"region="a,instance=b""#,
+            "instance=a state=b",
             "region=a;state=ü",
             &long,
         ] {
             assert!(ReplayInstruction::parse(value.as_bytes()).is_err(), "{value}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn every_key_is_followed_or_header_is_refused(
+            keys in Just(vec!["app", "instance", "elsewhere"]).prop_shuffle(),
+            count in 1..=3_usize,
+            separator in "[;, ]{1,2}",
+            quote in "\"?",
+        ) {
+            let keys = &keys[..count];
+            let pairs = Vec::from_iter(keys.iter().map(|key| format!("{key}={quote}a{quote}")));
+            let value = pairs.join(&separator);
+
+            let parsed = ReplayInstruction::parse(value.as_bytes()).ok();
+
+            let is_separated = count == 1 || separator.contains([';', ',']);
+            let is_valid = is_separated && !keys.contains(&"elsewhere");
+            let expected = ReplayInstruction {
+                names: Vec::from_iter(keys.contains(&"app").then_some("a")),
+                instance: keys.contains(&"instance").then_some("a"),
+                ..ReplayInstruction::default()
+            };
+            prop_assert_eq!(parsed, is_valid.then_some(expected), "{}", value);
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::tests::test_proxy::{Origin, TestProxy, closed_port, echo, field, read
 const TO_PRIMARY: &str = "x-ask: region=primary;state=write\r\n";
 
 /// Reads the body, and asks for the replay in `x-ask` with the status in `x-status`.
-fn replica(head: &str, stream: &mut TcpStream) -> bool {
+pub(super) fn replica(head: &str, stream: &mut TcpStream) -> bool {
     let Some(ask) = field(head, "x-ask") else { return named(head, stream) };
     let length = field(head, "content-length").map_or(0, |length| length.parse().unwrap());
     stream.read_exact(&mut vec![0; length]).unwrap();
@@ -28,7 +28,7 @@ fn replica(head: &str, stream: &mut TcpStream) -> bool {
 }
 
 /// The rule `one`, which replays to the rules `primary` and `spare`.
-fn front(targets: &[&Origin], mut data: Value) -> Rule {
+pub(super) fn front(targets: &[&Origin], mut data: Value) -> Rule {
     let replay = json!({ "replay": { "rules": { "primary": "primary", "spare": "spare" } } });
     let further = data["filters"].as_array().cloned().unwrap_or_default();
     data["filters"] = [replay].into_iter().chain(further).collect();
@@ -36,14 +36,14 @@ fn front(targets: &[&Origin], mut data: Value) -> Rule {
     rule(&data)
 }
 
-fn start(data: Value, primary: &Origin) -> (Logged, Origin) {
+pub(super) fn start(data: Value, primary: &Origin) -> (Logged, Origin) {
     let local = Origin::start(replica);
     let mut logged = Logged::start(front(&[&local], data));
     assert!(logged.proxy.put("primary", internal(&[primary.address], json!({}))).is_empty());
     (logged, local)
 }
 
-fn post(proxy: &TestProxy, fields: &str, body: &str) -> String {
+pub(super) fn post(proxy: &TestProxy, fields: &str, body: &str) -> String {
     let fields = format!("host: shop\r\n{fields}content-length: {}", body.len());
     proxy.raw(&format!("POST /a?b HTTP/1.1\r\n{fields}\r\nconnection: close\r\n\r\n{body}"))
 }
