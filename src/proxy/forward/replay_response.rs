@@ -7,6 +7,7 @@
 use http::header::{CACHE_CONTROL, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
 use tradewind_routing::plan::PlanScope;
+use tradewind_rules::filters::replay_header::{asks_for_replay, instructions};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::TargetResponse;
@@ -19,7 +20,7 @@ impl Sender<'_> {
     /// Whether a target asks for a replay.
     #[inline]
     pub(super) fn asks_for_replay(&self, response: &TargetResponse) -> bool {
-        self.replay_header().is_some_and(|name| response.head.headers().contains_key(name))
+        self.replay_header().is_some_and(|name| asks_for_replay(response.head.headers(), &name))
     }
 
     /// The name of the header that asks for a replay. A relay may not know the filter, so the sending
@@ -55,8 +56,9 @@ impl Sender<'_> {
         let headers = stand_in.headers_mut();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if let Some(name) = self.replay_header() {
+            // The JSON form goes into the header too, so that any sending node refuses it.
             headers
-                .extend(head.headers().get_all(&name).iter().map(|it| (name.clone(), it.clone())));
+                .extend(instructions(head.headers(), &name).map(|it| (name.clone(), it.clone())));
         }
         Ok(stand_in)
     }

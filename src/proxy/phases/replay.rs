@@ -10,7 +10,7 @@ use http::header::{HeaderMap, HeaderValue};
 use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_routing::balance::Availability;
 use tradewind_rules::filters::delegation::{Delegation, ReplayHeaders};
-use tradewind_rules::filters::replay_header::ReplayInstruction;
+use tradewind_rules::filters::replay_header::{ReplayInstruction, asks_for_replay, instructions};
 
 use super::{affinity, delegation, rewrite};
 use crate::cache::{self, Cache};
@@ -46,7 +46,7 @@ pub(crate) async fn serve(
         } else {
             attempts::forward(exchange).await?
         };
-        if !response.headers().contains_key(&headers.response) {
+        if !asks_for_replay(response.headers(), &headers.response) {
             return Ok(response);
         }
 
@@ -65,9 +65,12 @@ fn begin_replay(
     response: &HeaderMap,
 ) -> Result<(), RequestFailure> {
     let invalid = |why| DelegationFault::Invalid.because(why);
-    let values = Vec::from_iter(response.get_all(&headers.response));
-    let [value] = values[..] else { return Err(invalid("the replay header is repeated")) };
+    let mut values = instructions(response, &headers.response);
+    let value = values.next().ok_or(RequestFailure::Internal)?;
     let instruction = ReplayInstruction::parse(value.as_bytes()).map_err(invalid)?;
+    if values.next().is_some() {
+        return Err(invalid("the replay header is repeated"));
+    }
 
     let replaying = exchange.replaying.as_ref().ok_or(RequestFailure::Internal)?;
     if replaying.count >= MAX_REPLAYS {

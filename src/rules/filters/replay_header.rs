@@ -4,8 +4,12 @@
 //! ignoring a key could send a write to the wrong place. For the same reason, a name or an instance
 //! must not contain anything that could have been meant as a further key.
 
+use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+
 /// The maximum length of the header's value.
 pub const MAX_BYTES: usize = 1_024;
+/// The content type with which Fly.io's applications put an instruction into the response body.
+const JSON_FORM: &[u8] = b"application/vnd.fly.replay+json";
 
 /// Where a target wants a request to be sent. Invariant: it has a name or an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +28,9 @@ impl<'h> ReplayInstruction<'h> {
     /// # Errors
     /// Returns the reason why the value is invalid. It never quotes the value.
     pub fn parse(value: &'h [u8]) -> Result<ReplayInstruction<'h>, &'static str> {
+        if is_json_form(value) {
+            return Err("the JSON form of a replay instruction is not supported");
+        }
         if value.len() > MAX_BYTES {
             return Err("the replay header exceeds 1 KiB");
         }
@@ -59,7 +66,29 @@ impl<'h> ReplayInstruction<'h> {
     }
 }
 
+/// The values with which a response asks for a replay, if `name` is the rule's replay header.
+///
+/// The content type of the JSON form counts as such a value, which `ReplayInstruction::parse`
+/// refuses. Otherwise the client would get a success for a request that never ran.
+pub fn instructions<'h>(
+    response: &'h HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'h HeaderValue> + use<'h> {
+    let content_types = response.get_all(CONTENT_TYPE).into_iter();
+    content_types.filter(|it| is_json_form(it.as_bytes())).chain(response.get_all(name))
+}
+
+/// Whether a response has any `instructions`.
+pub fn asks_for_replay(response: &HeaderMap, name: &HeaderName) -> bool {
+    instructions(response, name).next().is_some()
+}
+
 const MALFORMED: &str = "the replay header is malformed";
+
+fn is_json_form(content_type: &[u8]) -> bool {
+    let mut parts = content_type.split(|byte| matches!(byte, b';' | b','));
+    parts.any(|part| part.trim_ascii().eq_ignore_ascii_case(JSON_FORM))
+}
 
 /// Splits the text at each semicolon or comma outside quotes.
 fn pairs(text: &str) -> impl Iterator<Item = &str> {

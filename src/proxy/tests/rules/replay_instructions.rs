@@ -1,10 +1,27 @@
 //! A replay instruction is followed exactly or fails the request, and never reaches the client.
 
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::Arc;
+
 use serde_json::json;
 
-use super::dispatch::{internal, is_from, named};
-use super::replay::{post, start};
-use crate::tests::test_proxy::{Origin, status};
+use super::dispatch::{get, internal, is_from, named};
+use super::replay::{front, post, start};
+use crate::tests::downstream::passthrough::rule;
+use crate::tests::relays::requests::{address, first, relay};
+use crate::tests::telemetry::access_log::Logged;
+use crate::tests::test_proxy::{Origin, field, status};
+
+const JSON_FORM: &str = "content-type: application/vnd.fly.replay+json";
+
+/// Responds with a cacheable instruction in JSON, and with the fields in `x-fields`.
+fn answering_json(head: &str, stream: &mut TcpStream) -> bool {
+    let fields = field(head, "x-fields").unwrap().replace('|', "\r\n");
+    let body = r#"{"app":"primary","state":"secret"}"#;
+    let rest = format!("cache-control: public, max-age=600\r\ncontent-length: {}", body.len());
+    write!(stream, "HTTP/1.1 200 OK\r\n{fields}\r\n{rest}\r\n\r\n{body}").is_ok()
+}
 
 #[test]
 fn instance_after_comma_is_followed() {
@@ -37,4 +54,43 @@ fn list_skips_unlisted_names_but_not_keys() {
         assert_eq!(status(&response), expected, "{ask}");
         assert_eq!(primary.is_left_alone(), expected == 502, "{ask}");
     }
+}
+
+#[test]
+fn json_form_gets_502_with_or_without_cache() {
+    let local = Origin::start(answering_json);
+
+    for filters in [json!([]), json!([{ "cache": {} }])] {
+        let logged = Logged::start(front(&[&local], json!({ "filters": filters })));
+        for fields in [
+            JSON_FORM,
+            "content-type: Application/VND.Fly.Replay+JSON ; charset=utf-8",
+            &format!("content-type: text/plain|{JSON_FORM}"),
+            &format!("proxy-replay: region=primary|{JSON_FORM}"),
+        ] {
+            let response = get(&logged.proxy, &format!("x-fields: {fields}\r\n"));
+
+            assert_eq!(status(&response), 502, "{fields}: {response}");
+            assert!(!response.contains("secret"), "{response}");
+            assert!(logged.take_lines(1)[0]["error_detail"].to_string().contains("JSON"));
+        }
+
+        let ordinary = get(&logged.proxy, "x-fields: content-type: application/json\r\n");
+        assert_eq!(status(&ordinary), 200);
+    }
+}
+
+#[test]
+fn json_form_behind_relay_gets_502() {
+    let local = Origin::start(answering_json);
+    let url = format!("http://{}", local.address);
+    let targets = json!([{ "url": url, "region": "sin", "via": "region" }]);
+    let one = rule(&json!({ "filters": [{ "replay": {} }], "targets": targets }));
+    let sin = relay(one.clone(), &Arc::default());
+    let fra = first(one, &[address(&sin)]);
+
+    let response = post(&fra, &format!("x-fields: {JSON_FORM}\r\n"), "");
+
+    assert_eq!(status(&response), 502, "{response}");
+    assert!(response.contains("JSON form"), "{response}");
 }
