@@ -17,6 +17,7 @@ use tradewind_model::moment::Moment;
 use tradewind_routing::balance::pick::ChosenSet;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
 use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_rules::filters::delegation::ReplayHeaders;
 use tradewind_rules::filters::entity_tag::CompressedTag;
 use tradewind_rules::filters::{
     ActiveFilters, Coding, EditHead, FilterInput, FilterStage, ReceivedRequest, TemplateHeaders,
@@ -339,6 +340,11 @@ impl Exchange {
         let replaying = self.replaying.get_or_insert_default();
         replaying.count += 1;
         replaying.instance = instance;
+    }
+
+    /// The headers of the rule's `replay` filter, if it has one.
+    pub(crate) fn replay_headers(&self) -> Option<&ReplayHeaders> {
+        self.route.as_ref()?.payload.policy.replay_headers()
     }
 
     /// Whether the request is being sent again because a target has asked for that.

@@ -183,5 +183,9 @@ fn pass_hints(exchange: &Exchange, mut fields: HeaderMap) {
     let presence = HeaderPresence::of(&fields);
     let named = headers::named_by_connection(&fields, presence);
     headers::for_client(&mut fields, presence, &named, Framing::NONE);
+    // Some servers send all fields early that they have set for the final response.
+    if let Some(replay) = exchange.replay_headers() {
+        fields.remove(&replay.response);
+    }
     interim.send(StatusCode::EARLY_HINTS, fields);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::header::HeaderName;
+use http::header::{HeaderMap, HeaderName};
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 use tradewind_platform::telemetry::request_record::RecordedOutcome;
@@ -181,7 +181,7 @@ impl ResponseBody {
         }
 
         // Get the next frame, by splicing if possible.
-        let polled = if self.progress.poll_evicted(true, cx).is_ready() {
+        let mut polled = if self.progress.poll_evicted(true, cx).is_ready() {
             Poll::Ready(Some(Err(ExchangeError::Request)))
         } else if let Some(splicing) = &self.splicing
             && let BodySource::Target(lease) = &mut self.source
@@ -191,6 +191,13 @@ impl ResponseBody {
         } else {
             self.source.poll_frame(cx)
         };
+
+        // A trailer is too late for a replay, but the client must not see a complete response.
+        if let Poll::Ready(Some(Ok(frame))) = &polled
+            && frame.trailers_ref().is_some_and(|trailers| self.asks_for_replay(trailers))
+        {
+            polled = Poll::Ready(Some(Err(ExchangeError::Malformed)));
+        }
 
         // Record the attempt's outcome and the target's progress.
         if let Some((Some(open), recorder)) = &mut self.counted
@@ -221,6 +228,12 @@ impl ResponseBody {
     /// The remaining length of the body, if known.
     pub(crate) fn size(&self) -> Option<u64> {
         self.source.size_hint().exact()
+    }
+
+    fn asks_for_replay(&self, trailers: &HeaderMap) -> bool {
+        let route = self.counted.as_ref().and_then(|(_, recorder)| recorder.route());
+        let headers = route.and_then(|route| route.payload.policy.replay_headers());
+        headers.is_some_and(|it| trailers.contains_key(&it.response))
     }
 
     fn record(&self, note: impl FnOnce(&RequestRecorder)) {

@@ -7,6 +7,7 @@ use http::header::{CACHE_CONTROL, HeaderValue, LOCATION, SET_COOKIE, WWW_AUTHENT
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, Response, StatusCode};
 use tradewind_platform::auth_failure::AuthFailure;
+use tradewind_rules::filters::replay_header::asks_for_replay;
 use tradewind_rules::filters::{AuthMethod, ForwardAuth, SignInUrl};
 
 use super::approval::ApprovalKeys;
@@ -106,7 +107,14 @@ async fn ask_service(
 
     let status = response.as_ref().map_or(StatusCode::SERVICE_UNAVAILABLE, Response::status);
     subrequest.recorder.respond(status);
-    response.map_err(|_| unavailable(exchange))
+    let response = response.map_err(|_| unavailable(exchange))?;
+
+    // A replay instruction is neither an approval nor a refusal that the client may see.
+    if exchange.replay_headers().is_some_and(|it| asks_for_replay(response.headers(), &it.response))
+    {
+        return Err(unavailable(exchange));
+    }
+    Ok(response)
 }
 
 /// Returns the `rewrite.host` of the auth service's rule.

@@ -1,17 +1,20 @@
 //! A replay instruction is followed exactly or fails the request, and never reaches the client.
 
+use std::future::poll_fn;
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
 
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::dispatch::{get, internal, is_from, named};
-use super::replay::{front, post, start};
+use super::replay::{front, post, replica, start};
+use crate::tests::downstream::http2;
 use crate::tests::downstream::passthrough::rule;
 use crate::tests::relays::requests::{address, first, relay};
 use crate::tests::telemetry::access_log::Logged;
-use crate::tests::test_proxy::{Origin, field, status};
+use crate::tests::test_proxy::{Origin, TEST_TIMEOUT, TestProxy, field, status, with_runtime};
 
 const JSON_FORM: &str = "content-type: application/vnd.fly.replay+json";
 
@@ -93,4 +96,58 @@ fn json_form_behind_relay_gets_502() {
 
     assert_eq!(status(&response), 502, "{response}");
     assert!(response.contains("JSON form"), "{response}");
+}
+
+#[test]
+fn instruction_in_trailer_breaks_off_response() {
+    let local = Origin::start(|head, stream| {
+        let trailer = field(head, "x-trailer").unwrap();
+        let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked";
+        write!(stream, "{head}\r\n\r\n2\r\nno\r\n0\r\n{trailer}: region=primary\r\n\r\n").is_ok()
+    });
+    let proxy = TestProxy::start(front(&[&local], json!({})));
+
+    for (trailer, is_complete) in [("x-other", true), ("proxy-replay", false)] {
+        let response = get(&proxy, &format!("te: trailers\r\nx-trailer: {trailer}\r\n"));
+
+        assert_eq!(response.contains("no\r\n0\r\n"), is_complete, "{response}");
+        assert!(!response.contains("proxy-replay"), "{response}");
+    }
+}
+
+#[test]
+fn early_hints_lose_replay_header() {
+    let local = Origin::start(|_, stream| {
+        let hint = "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\nproxy-replay: region=primary\r\n\r\n";
+        stream.write_all(hint.as_bytes()).is_ok()
+    });
+    let proxy = TestProxy::start(front(&[&local], json!({})));
+
+    let hint = with_runtime(async {
+        let sender = http2::connect(&proxy, &h2::client::Builder::new()).await;
+        let mut sender = sender.ready().await.unwrap();
+        let (mut response, _) = sender.send_request(http2::get("http://a/"), true).unwrap();
+        let hint = timeout(TEST_TIMEOUT, poll_fn(|cx| response.poll_informational(cx))).await;
+        hint.unwrap().expect("a hint before the response").unwrap()
+    });
+
+    assert_eq!(hint.headers()["link"], "</a>");
+    assert!(!hint.headers().contains_key("proxy-replay"));
+}
+
+#[test]
+fn instruction_of_auth_service_neither_approves_nor_reaches_client() {
+    let [local, service] = [named, replica].map(Origin::start);
+    let filters = json!([{ "forwardAuth": { "rule": "auth", "path": "/" } }]);
+    let mut proxy = TestProxy::start(front(&[&local], json!({ "filters": filters })));
+    assert!(proxy.put("auth", internal(&[service.address], json!({}))).is_empty());
+
+    for asked_with in [200, 409] {
+        let response = get(&proxy, &format!("x-ask: region=primary\r\nx-status: {asked_with}\r\n"));
+
+        service.next();
+        assert_eq!(status(&response), 503, "{response}");
+        assert_eq!(field(&response, "proxy-replay"), None);
+        assert!(local.is_left_alone());
+    }
 }
