@@ -58,19 +58,20 @@ impl Tester {
         chosen
     }
 
-    /// Switches the tester to `route`, and returns whether any of a few usable targets passes a
+    /// Switches the tester to `route`, and returns whether any of a few usable `targets` passes a
     /// test. Tests up to `max_age` old are reused.
     pub(crate) async fn finds_any_target(
         &mut self,
         route: &Arc<ActiveRoute>,
+        targets: Range<usize>,
         max_age: Duration,
     ) -> bool {
         self.route = route.clone();
         let upstreams = &route.payload.upstreams;
-        self.hurry_checks(0..upstreams.len());
+        self.hurry_checks(targets.clone());
 
         let cells = route.payload.cells();
-        let mut usable: Vec<usize> = (0..upstreams.len())
+        let mut usable: Vec<usize> = targets
             .filter(|index| {
                 upstreams[*index].weight > 0 && !upstreams[*index].candidate(&cells).down
             })

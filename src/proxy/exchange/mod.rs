@@ -8,6 +8,7 @@ pub(super) mod error_page;
 pub(super) mod expiry;
 pub(super) mod forwarded;
 pub(super) mod grpc;
+pub(super) mod instance;
 pub(crate) mod lag;
 pub(crate) mod observation;
 pub(crate) mod outcome;

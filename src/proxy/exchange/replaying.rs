@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 
 use http_body::Body;
 
+use crate::exchange::instance::Instance;
 use crate::transport::bodies::body::RequestBody;
 use crate::transport::bodies::replay::Replay;
 use crate::transport::failure::{DelegationFault, RequestFailure};
@@ -14,7 +15,7 @@ pub(crate) struct Replaying {
     /// How often the request has been replayed.
     pub(crate) count: u8,
     /// The only target that may get the request, if a replay has named an instance.
-    pub(crate) instance: Option<usize>,
+    pub(crate) instance: Option<Instance>,
     /// A copy of the body, or why there is none. Unset for a request without a body.
     body: OnceCell<Result<Replay, RequestFailure>>,
 }

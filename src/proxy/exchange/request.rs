@@ -27,6 +27,7 @@ use tradewind_rules::identity_items::Items;
 use super::client::{Client, Gateway};
 use super::forwarded;
 use super::grpc::Call;
+use super::instance::Instance;
 use super::parent::ParentRequest;
 use super::recorder::RequestRecorder;
 use super::replaying::Replaying;
@@ -324,7 +325,7 @@ impl Exchange {
 
     /// Begins a replay at the targets of `route`, or only at its target `instance`. The route's
     /// timeouts start now, but an earlier `timeouts.total` still applies.
-    pub(crate) fn replay(&mut self, route: Arc<ActiveRoute>, instance: Option<usize>) {
+    pub(crate) fn replay(&mut self, route: Arc<ActiveRoute>, instance: Option<Instance>) {
         let earlier = self.deadline;
         self.begun = Instant::now();
         self.recorder.replay();
@@ -355,8 +356,8 @@ impl Exchange {
 
     /// The only target that may get the request, if a replay has named an instance.
     #[inline]
-    pub(crate) fn instance(&self) -> Option<usize> {
-        self.replaying.as_ref()?.instance
+    pub(crate) fn instance(&self) -> Option<&Instance> {
+        self.replaying.as_ref()?.instance.as_ref()
     }
 
     /// Whether the request changes nothing at its target. A replayed request may, whatever its

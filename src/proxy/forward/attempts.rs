@@ -69,22 +69,19 @@ async fn follow_plan(
     now: Moment,
 ) -> Result<Response<ProxyBody>, RequestFailure> {
     let worker = &exchange.worker;
-    let (scope, target) = match exchange.instance() {
-        Some(instance) => (PlanScope::Attempt, Some(instance)),
-        None => (PlanScope::Rule, target_wait::first_target_unless_waiting(route, exchange, now)),
-    };
+    let target = target_wait::first_target_unless_waiting(route, exchange, now);
     let is_hedged = route.payload.policy.retry.hedge == Some(true)
         && target.is_some()
         && hedge::applies(&route.payload, exchange, &body);
 
     // Set up the plan and the first attempt.
     let (retries, body) = retry::prepare(&route.payload, exchange, body);
-    let mut plan = Plan::new(retries, scope, target);
+    let mut plan = Plan::new(retries, PlanScope::Rule, target);
     let attempt = match target {
         Some(target) => TargetAttempt::begin(worker, route, target, progress, now),
         None => TargetAttempt::placeholder(worker, route, 0, progress),
     };
-    let mut sender = Sender::new(exchange, scope, attempt, body);
+    let mut sender = Sender::new(exchange, PlanScope::Rule, attempt, body);
     if target.is_some() {
         sender.announce_attempt(&plan, now);
     }
@@ -113,10 +110,7 @@ async fn follow_plan(
             }
             response::for_client(&mut sender.attempt, response, exchange)
         }
-        Err(GivenUp { error, failure }) => {
-            if scope == PlanScope::Attempt {
-                sender.end_attempt(&failure);
-            }
+        Err(GivenUp { error, .. }) => {
             let body = sender.body.take(progress).ok_or(error)?;
             Err(Box::pin(read_unsent_body(body, exchange, error)).await)
         }

@@ -60,6 +60,9 @@ impl Environment for Sender<'_> {
     }
 
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {
+        if let Some(instance) = self.exchange.instance() {
+            return instance.find_usable(self.attempt.route);
+        }
         let now = self.exchange.worker.clock.now();
 
         // Prefer the sticky cookie's target if it is still untried. That happens when the request
@@ -76,6 +79,9 @@ impl Environment for Sender<'_> {
     }
 
     fn pick_replica(&self, target: usize, tried: &[usize]) -> Option<usize> {
+        if let Some(instance) = self.exchange.instance() {
+            return instance.find_usable(self.attempt.route);
+        }
         let now = self.exchange.worker.clock.now();
         selection::pick_replica(self.attempt.route, self.exchange, target, tried, now)
     }
@@ -89,7 +95,9 @@ impl Environment for Sender<'_> {
             // This node is the relay, and no request is relayed twice.
             TargetReach::Direct
         } else if endpoint.fallback.is_some() {
-            if upstream.takes_fallback() {
+            if self.is_named_replica(target) {
+                TargetReach::Direct
+            } else if upstream.takes_fallback() {
                 TargetReach::RelaysFirst
             } else {
                 TargetReach::DirectFirst
@@ -102,6 +110,10 @@ impl Environment for Sender<'_> {
     }
 
     fn relays(&self, target: usize) -> Vec<RelayCandidate> {
+        if self.is_named_replica(target) {
+            return Vec::new();
+        }
+
         let worker = &self.exchange.worker;
         let upstream = self.upstream(target);
         let endpoint = &upstream.known.endpoint;
@@ -126,6 +138,9 @@ impl Environment for Sender<'_> {
     }
 
     fn proven_path(&self) -> Option<ForwardingPath> {
+        if self.is_named_replica(self.attempt.index) {
+            return None;
+        }
         self.proven_path.as_deref().copied()
     }
 
@@ -161,5 +176,14 @@ impl Environment for Sender<'_> {
             }
             PlanVerdict::AttemptFailed(failure) => self.end_attempt(&failure),
         }
+    }
+}
+
+impl Sender<'_> {
+    /// Whether a replay has named this one of several replicas. The request must then avoid relays,
+    /// which choose a replica themselves.
+    fn is_named_replica(&self, target: usize) -> bool {
+        let upstream = self.upstream(target);
+        upstream.has_siblings && self.exchange.instance().is_some_and(|it| it.matches(upstream))
     }
 }

@@ -58,6 +58,9 @@ pub(super) fn first_target(
     exchange: &Exchange,
     now: Moment,
 ) -> Option<usize> {
+    if let Some(instance) = exchange.instance() {
+        return instance.find_usable(route);
+    }
     if let Some(authenticated) = authenticated_at(&route.payload, exchange, now) {
         return Some(authenticated);
     }
@@ -291,8 +294,10 @@ pub(crate) fn is_idle_standby(rule: &ActiveRule, index: usize, now: Moment) -> b
 }
 
 /// The failure of a request for which no target is available.
-pub(crate) fn no_target(route: &ActiveRoute) -> RequestFailure {
-    if route.payload.upstreams.steering().is_some_and(RuleSteering::has_excluded) {
+pub(super) fn no_target(route: &ActiveRoute, exchange: &Exchange) -> RequestFailure {
+    if let Some(mismatch) = exchange.instance().and_then(|it| it.mismatch(route)) {
+        mismatch
+    } else if route.payload.upstreams.steering().is_some_and(RuleSteering::has_excluded) {
         RequestFailure::NoAllowedTarget
     } else {
         RequestFailure::NoTarget

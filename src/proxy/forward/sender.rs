@@ -318,7 +318,9 @@ impl<'r> Sender<'r> {
     /// because the plan may end an attempt with the failure of an earlier path.
     fn error_of(&self, failure: &SendFailure) -> RequestFailure {
         match (failure.cause, self.scope) {
-            (FailureCause::NoTarget, PlanScope::Rule) => no_target(self.attempt.route),
+            (FailureCause::NoTarget, PlanScope::Rule) => {
+                no_target(self.attempt.route, self.exchange)
+            }
             (FailureCause::NoTarget, _) => RequestFailure::NoTarget,
             (cause, _) => error_of_cause(cause).unwrap_or(self.last_error),
         }

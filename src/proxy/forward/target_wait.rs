@@ -2,10 +2,13 @@
 //! connections or passes its health check.
 //!
 //! Waiting requests send nothing. One task per rule and thread tests the targets, and then releases
-//! the requests one after another.
+//! the requests one after another. Requests that are replayed to one instance have a queue and a
+//! task of their own, so that they neither hold up other requests nor are released by other
+//! targets.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU16;
@@ -20,6 +23,7 @@ use tradewind_routing::plan::{PlanScope, SendFailure, StopReason};
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
+use crate::exchange::instance::Instance;
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::selection::{first_replica, first_target};
@@ -46,7 +50,14 @@ pub(super) struct TargetWait {
     pub(super) has_ended: bool,
 }
 
-/// The waiting requests of one rule at this thread.
+/// What requests wait for: any target of a rule, or one instance.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct QueueKey {
+    rule: RuleId,
+    instance: Option<Instance>,
+}
+
+/// The requests at this thread that wait for the same targets.
 #[derive(Default)]
 struct WaitQueue {
     /// One channel per request, which delivers the delay before the request continues.
@@ -58,7 +69,7 @@ struct WaitQueue {
 struct WaitingGuard<'r>(&'r AtomicU16);
 
 thread_local! {
-    static QUEUES: RefCell<BTreeMap<RuleId, WaitQueue>> = RefCell::default();
+    static QUEUES: RefCell<BTreeMap<QueueKey, WaitQueue>> = RefCell::default();
 }
 
 /// Chooses the target for a request's first attempt, unless other requests are waiting for a target
@@ -70,7 +81,10 @@ pub(super) fn first_target_unless_waiting(
     now: Moment,
 ) -> Option<usize> {
     let must_wait = !route.payload.policy.forwarding.wait_for_target.is_zero()
-        && QUEUES.with_borrow(|queues| queues.get(&route.id).is_some_and(|it| it.has_failed_test));
+        && QUEUES.with_borrow(|queues| {
+            !queues.is_empty()
+                && queues.get(&QueueKey::of(route, exchange)).is_some_and(|it| it.has_failed_test)
+        });
     if must_wait { None } else { first_target(route, exchange, now) }
 }
 
@@ -155,6 +169,21 @@ impl<'r> Sender<'r> {
     }
 }
 
+impl QueueKey {
+    fn of(route: &ActiveRoute, exchange: &Exchange) -> QueueKey {
+        QueueKey { rule: route.id.clone(), instance: exchange.instance().cloned() }
+    }
+
+    /// The indexes of the awaited targets in the rule's current `route`.
+    fn targets(&self, route: &ActiveRoute) -> Range<usize> {
+        match self.instance.as_ref().map(|it| it.find(route)) {
+            None => 0..route.payload.upstreams.len(),
+            Some(Ok(Some(index))) => index..index + 1,
+            Some(_) => 0..0,
+        }
+    }
+}
+
 impl<'r> WaitingGuard<'r> {
     fn below_limit(waiting: &'r AtomicU16) -> Option<WaitingGuard<'r>> {
         waiting
@@ -196,13 +225,9 @@ fn limit(route: &ActiveRoute) -> Duration {
 fn join_queue(exchange: &Exchange, route: &Arc<ActiveRoute>) -> oneshot::Receiver<Duration> {
     let (request, turn) = oneshot::channel();
     QUEUES.with_borrow_mut(|queues| {
-        let queue = queues.entry(route.id.clone()).or_insert_with(|| {
+        let queue = queues.entry(QueueKey::of(route, exchange)).or_insert_with_key(|key| {
             let tester = Tester::new(exchange, route, TestQuestion::Connects);
-            tokio::task::spawn_local(serve_queue(
-                exchange.worker.clone(),
-                route.id.clone(),
-                tester,
-            ));
+            tokio::task::spawn_local(serve_queue(exchange.worker.clone(), key.clone(), tester));
             WaitQueue::default()
         });
         queue.requests.push(request);
@@ -210,21 +235,22 @@ fn join_queue(exchange: &Exchange, route: &Arc<ActiveRoute>) -> oneshot::Receive
     turn
 }
 
-/// Tests the targets of a rule until one passes, all requests have left, or the rule is gone.
-async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
+/// Tests the awaited targets until one passes, all requests have left, or the rule is gone.
+async fn serve_queue(worker: Rc<Worker>, key: QueueKey, mut tester: Tester) {
+    let rule = &key.rule;
     tracing::debug!(rule = rule.as_str(), "queuing requests until a target is available");
     let waiting_at_node = loop {
         sleep(TEST_INTERVAL).await;
-        let route = worker.routes.load().route(&rule).cloned();
+        let route = worker.routes.load().route(rule).cloned();
         let Some(route) = route.filter(|route| route.forwards()) else { break 0 };
 
-        if tester.finds_any_target(&route, TEST_INTERVAL).await {
+        if tester.finds_any_target(&route, key.targets(&route), TEST_INTERVAL).await {
             break route.payload.stats.waiting.load(Relaxed);
         }
 
         // Forget the requests that have left, and stop if none remains.
         let is_empty = QUEUES.with_borrow_mut(|queues| {
-            let queue = queues.entry(rule.clone()).or_default();
+            let queue = queues.entry(key.clone()).or_default();
             queue.has_failed_test = true;
             queue.requests.retain(|request| !request.is_closed());
             queue.requests.is_empty()
@@ -235,7 +261,7 @@ async fn serve_queue(worker: Rc<Worker>, rule: RuleId, mut tester: Tester) {
     };
 
     let requests =
-        QUEUES.with_borrow_mut(|queues| queues.remove(&rule)).unwrap_or_default().requests;
+        QUEUES.with_borrow_mut(|queues| queues.remove(&key)).unwrap_or_default().requests;
     tracing::debug!(
         rule = rule.as_str(),
         requests = requests.len(),

@@ -16,9 +16,9 @@ use super::{affinity, delegation, rewrite};
 use crate::cache::{self, Cache};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
+use crate::exchange::instance::Instance;
 use crate::forward::attempts;
-use crate::forward::selection::no_target;
-use crate::routes::active::{ActiveRoute, Upstream};
+use crate::routes::active::ActiveRoute;
 use crate::routes::route_targets::RouteTargets;
 use crate::transport::failure::{DelegationFault, RequestFailure};
 
@@ -76,8 +76,12 @@ fn begin_replay(
     if replaying.count >= MAX_REPLAYS {
         return Err(DelegationFault::Loop.because("the request was replayed too many times"));
     }
-    let route = destination(exchange, entry, settings, &instruction.names)?;
-    let instance = instruction.instance.map(|name| instance_of(&route, name)).transpose()?;
+    let instance = instruction.instance.map(Instance::new);
+    let route = destination(exchange, entry, settings, &instruction.names, instance.as_ref())?;
+    if let Some(instance) = &instance {
+        // Waiting helps a missing instance, but not an ambiguous one.
+        instance.find(&route)?;
+    }
     replaying.body()?;
 
     let source = source_value(exchange, instruction.state).ok_or(RequestFailure::Internal)?;
@@ -92,12 +96,15 @@ fn begin_replay(
 }
 
 /// The route of the first of `names` that has an available target, or else of the first that exists.
+/// With an `instance`, the choice is among the routes that have it, if any does.
+///
 /// Without names, the request stays with the rule that has matched it.
 fn destination(
     exchange: &Exchange,
     entry: &Arc<ActiveRoute>,
     settings: &Delegation,
     names: &[&str],
+    instance: Option<&Instance>,
 ) -> Result<Arc<ActiveRoute>, RequestFailure> {
     if names.is_empty() {
         return Ok(entry.clone());
@@ -110,7 +117,14 @@ fn destination(
         );
     }
     let routes = ids.into_iter().flat_map(|id| delegation::internal_route(exchange, entry, id));
-    let routes = Vec::from_iter(routes);
+    let mut routes = Vec::from_iter(routes);
+
+    let has_instance = |route: &Arc<ActiveRoute>| {
+        instance.is_some_and(|it| route.payload.upstreams.iter().any(|target| it.matches(target)))
+    };
+    if routes.iter().any(has_instance) {
+        routes.retain(has_instance);
+    }
 
     let now = exchange.worker.clock.now();
     let is_available = |route: &&Arc<ActiveRoute>| {
@@ -121,30 +135,6 @@ fn destination(
         })
     };
     routes.iter().find(is_available).or(routes.first()).cloned().ok_or(delegation::NO_INTERNAL_RULE)
-}
-
-/// Finds the one target that `name` means: by its host, or by the address of a replica, and with or
-/// without its port.
-fn instance_of(route: &ActiveRoute, name: &str) -> Result<usize, RequestFailure> {
-    let is_named = |(_, target): &(usize, &Upstream)| {
-        let endpoint = &target.known.endpoint;
-        let ip = endpoint.ip().map(|ip| ip.to_string());
-        let host = name.strip_suffix(&format!(":{}", endpoint.address.port)).unwrap_or(name);
-        let bare = |host: &str| host.trim_matches(['[', ']']).to_ascii_lowercase();
-        [endpoint.address.host()]
-            .into_iter()
-            .chain(ip.as_deref())
-            .any(|own| bare(own) == bare(host))
-    };
-
-    let named = Vec::from_iter(route.payload.upstreams.iter().enumerate().filter(is_named).take(2));
-    match named[..] {
-        [(index, target)] if target.weight > 0 && !target.is_down() => Ok(index),
-        [_] => Err(no_target(route)),
-        [] => Err(DelegationFault::Unavailable
-            .because("the replay's instance is not a target of the rule")),
-        _ => Err(DelegationFault::Invalid.because("the replay's instance matches several targets")),
-    }
 }
 
 /// Describes a replay to the next target: the region of the target that asked for it, the time in

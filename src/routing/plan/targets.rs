@@ -21,7 +21,7 @@ pub enum PlanScope {
     /// The request stays among the replicas of its target, which another node has chosen.
     Target,
     /// The request has a single attempt, because it is one of the racing copies of a hedged
-    /// request, or is replayed to one instance.
+    /// request.
     Attempt,
 }
 

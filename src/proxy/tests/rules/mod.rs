@@ -10,6 +10,7 @@ mod mirrors;
 mod readiness;
 mod redirects;
 mod replay;
+mod replay_instances;
 mod replay_instructions;
 mod rule_changes;
 mod sites;

@@ -15,7 +15,7 @@ mod paused_transfers;
 pub(super) mod refused_streams;
 pub(crate) mod roles;
 mod silence;
-mod sleeping_targets;
+pub(super) mod sleeping_targets;
 mod stalled_uploads;
 pub(super) mod targets;
 mod targets_tls;

@@ -27,7 +27,7 @@ fn behind_relay(target: SocketAddr) -> Value {
 }
 
 /// A socket that refuses connections until it listens.
-fn sleeping_server() -> (Socket, SocketAddr) {
+pub(crate) fn sleeping_server() -> (Socket, SocketAddr) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     let address = socket.local_addr().unwrap().as_socket().unwrap();
@@ -56,7 +56,7 @@ fn stats(proxy: &TestProxy) -> Arc<RuleStats> {
         .clone()
 }
 
-fn until_waiting(proxy: &TestProxy, count: u16) {
+pub(crate) fn until_waiting(proxy: &TestProxy, count: u16) {
     eventually("so many requests wait", || stats(proxy).waiting.load(Relaxed) == count);
 }
 
