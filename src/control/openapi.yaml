@@ -5601,7 +5601,8 @@ components:
             type: string
           description: >-
             Up to 1,024 names for `region=` and `app=` in that header, each with the id of
-            an internal rule.
+            an internal rule. Without such a name, `instance=` and `prefer_instance=` refer
+            to this rule's own targets.
           type: object
       type: object
     RuleRespond:

@@ -12,6 +12,10 @@ use crate::transport::failure::{DelegationFault, RequestFailure};
 /// A target's host or the address of one of its replicas, with an optional port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instance {
+    /// The name as the instruction has it.
+    pub(crate) name: Rc<str>,
+    /// Whether another target may get the request if the instance is unavailable.
+    pub(crate) allows_other_target: bool,
     host: Rc<str>,
     /// The host, if it is an IP address.
     ip: Option<IpAddr>,
@@ -20,7 +24,7 @@ pub(crate) struct Instance {
 
 impl Instance {
     /// Reads `HOST` or `HOST:PORT`. An IPv6 address needs brackets only before a port.
-    pub(crate) fn new(name: &str) -> Instance {
+    pub(crate) fn new(name: &str, allows_other_target: bool) -> Instance {
         let (host, port) = match name.rsplit_once(':') {
             Some((host, port))
                 if name.parse::<IpAddr>().is_err()
@@ -32,7 +36,13 @@ impl Instance {
         };
 
         let host = without_brackets(host);
-        Instance { host: host.into(), ip: host.parse().ok(), port }
+        Instance {
+            name: name.into(),
+            allows_other_target,
+            host: host.into(),
+            ip: host.parse().ok(),
+            port,
+        }
     }
 
     /// Whether the name fits this target. It may fit others too.
@@ -93,7 +103,7 @@ mod tests {
             ("[fd00::1:80]", "fd00::1:80", None),
             ("[fd00::1]:80", "fd00::1", Some(80)),
         ] {
-            let instance = Instance::new(name);
+            let instance = Instance::new(name, false);
 
             assert_eq!(&*instance.host, host, "{name}");
             assert_eq!(instance.port, port, "{name}");

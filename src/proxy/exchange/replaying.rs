@@ -14,7 +14,7 @@ use crate::transport::failure::{DelegationFault, RequestFailure};
 pub(crate) struct Replaying {
     /// How often the request has been replayed.
     pub(crate) count: u8,
-    /// The only target that may get the request, if a replay has named an instance.
+    /// The target that the latest replay requires or prefers.
     pub(crate) instance: Option<Instance>,
     /// A copy of the body, or why there is none. Unset for a request without a body.
     body: OnceCell<Result<Replay, RequestFailure>>,

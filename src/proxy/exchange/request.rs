@@ -323,8 +323,8 @@ impl Exchange {
         self.route = Some(route);
     }
 
-    /// Begins a replay at the targets of `route`, or only at its target `instance`. The route's
-    /// timeouts start now, but an earlier `timeouts.total` still applies.
+    /// Begins a replay at the targets of `route`, of which it may require or prefer an `instance`.
+    /// The route's timeouts start now, but an earlier `timeouts.total` still applies.
     pub(crate) fn replay(&mut self, route: Arc<ActiveRoute>, instance: Option<Instance>) {
         let earlier = self.deadline;
         self.begun = Instant::now();
@@ -354,10 +354,16 @@ impl Exchange {
         self.replaying.as_ref().is_some_and(|replaying| replaying.count > 0)
     }
 
-    /// The only target that may get the request, if a replay has named an instance.
+    /// The target that the latest replay requires or prefers.
     #[inline]
     pub(crate) fn instance(&self) -> Option<&Instance> {
         self.replaying.as_ref()?.instance.as_ref()
+    }
+
+    /// The only target that may get the request, if a replay requires one.
+    #[inline]
+    pub(crate) fn required_instance(&self) -> Option<&Instance> {
+        self.instance().filter(|it| !it.allows_other_target)
     }
 
     /// Whether the request changes nothing at its target. A replayed request may, whatever its

@@ -158,7 +158,8 @@ pub(crate) fn request_body(
         dropped_trailers = headers::named_by_connection(&exchange.parts.headers, exchange.presence);
         // A client must not be able to forge authentication headers by sending them as trailers.
         dropped_trailers.extend(policy.filters.authenticated_headers().cloned());
-        dropped_trailers.extend(policy.replay_headers().map(|it| it.source.clone()));
+        dropped_trailers
+            .extend(policy.replay_headers().into_iter().flat_map(|it| it.request()).cloned());
     }
 
     let timeouts = BodyTimeouts { idle: policy.timeouts.idle, until };

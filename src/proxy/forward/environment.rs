@@ -39,7 +39,7 @@ impl Environment for Sender<'_> {
         {
             Binding::Cookie
         } else if exchange.hash_key.is_some()
-            || exchange.instance().is_some()
+            || exchange.instance().is_some_and(|it| it.matches(self.upstream(target)))
             || rule.policy.balance == Balance::First
         {
             Binding::Policy
@@ -60,7 +60,7 @@ impl Environment for Sender<'_> {
     }
 
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {
-        if let Some(instance) = self.exchange.instance() {
+        if let Some(instance) = self.exchange.required_instance() {
             return instance.find_usable(self.attempt.route);
         }
         let now = self.exchange.worker.clock.now();
@@ -79,7 +79,7 @@ impl Environment for Sender<'_> {
     }
 
     fn pick_replica(&self, target: usize, tried: &[usize]) -> Option<usize> {
-        if let Some(instance) = self.exchange.instance() {
+        if let Some(instance) = self.exchange.required_instance() {
             return instance.find_usable(self.attempt.route);
         }
         let now = self.exchange.worker.clock.now();

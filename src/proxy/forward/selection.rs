@@ -59,7 +59,14 @@ pub(super) fn first_target(
     now: Moment,
 ) -> Option<usize> {
     if let Some(instance) = exchange.instance() {
-        return instance.find_usable(route);
+        let usable = instance.find_usable(route);
+        let is_ejected = |index: usize| {
+            let cells = route.payload.cells();
+            route.payload.upstreams[index].availability(&cells, now) == Availability::Ejected
+        };
+        if !instance.allows_other_target || usable.is_some_and(|index| !is_ejected(index)) {
+            return usable;
+        }
     }
     if let Some(authenticated) = authenticated_at(&route.payload, exchange, now) {
         return Some(authenticated);
@@ -295,7 +302,7 @@ pub(crate) fn is_idle_standby(rule: &ActiveRule, index: usize, now: Moment) -> b
 
 /// The failure of a request for which no target is available.
 pub(super) fn no_target(route: &ActiveRoute, exchange: &Exchange) -> RequestFailure {
-    if let Some(mismatch) = exchange.instance().and_then(|it| it.mismatch(route)) {
+    if let Some(mismatch) = exchange.required_instance().and_then(|it| it.mismatch(route)) {
         mismatch
     } else if route.payload.upstreams.steering().is_some_and(RuleSteering::has_excluded) {
         RequestFailure::NoAllowedTarget

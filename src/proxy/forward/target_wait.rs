@@ -171,7 +171,7 @@ impl<'r> Sender<'r> {
 
 impl QueueKey {
     fn of(route: &ActiveRoute, exchange: &Exchange) -> QueueKey {
-        QueueKey { rule: route.id.clone(), instance: exchange.instance().cloned() }
+        QueueKey { rule: route.id.clone(), instance: exchange.required_instance().cloned() }
     }
 
     /// The indexes of the awaited targets in the rule's current `route`.

@@ -13,7 +13,8 @@ pub fn check(value: &[u8]) -> bool {
     assert!(value.len() <= MAX_BYTES);
 
     let mut pairs = Vec::from_iter(parsed.state.map(|state| format!("state={state}")));
-    pairs.extend(parsed.instance.map(|instance| format!("instance=\"{instance}\"")));
+    let key = if parsed.allows_other_target { "prefer_instance" } else { "instance" };
+    pairs.extend(parsed.instance.map(|instance| format!("{key}=\"{instance}\"")));
     if !parsed.names.is_empty() {
         pairs.push(format!("app=\"{}\"", parsed.names.join(",")));
     }
@@ -40,7 +41,7 @@ mod tests {
     proptest! {
         #[test]
         fn accepted_header_means_the_same_when_written_again(
-            value in r#"((region|app|instance|state) ?=( ?[a=,]{0,3}| ?"[a;, =]{0,4}"|")[ ;,]{0,2}){1,4}"#,
+            value in r#"((region|app|instance|prefer_instance|state) ?=( ?[a=,]{0,3}| ?"[a;, =]{0,4}"|")[ ;,]{0,2}){1,4}"#,
         ) {
             check(value.as_bytes());
         }

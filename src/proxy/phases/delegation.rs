@@ -36,8 +36,9 @@ fn apply(exchange: &mut Exchange, settings: &Delegation) -> Result<(), RequestFa
     let key = match &settings.trigger {
         Trigger::Dispatch(key) => key,
         Trigger::Replay(headers) => {
-            let source = headers.source.as_str();
-            remove_matching(&mut exchange.parts.headers, |name| is_read_as(name.as_str(), source));
+            remove_matching(&mut exchange.parts.headers, |name| {
+                headers.request().iter().any(|own| is_read_as(name.as_str(), own.as_str()))
+            });
             exchange.replaying = Some(Box::default());
             return Ok(());
         }

@@ -76,7 +76,8 @@ fn begin_replay(
     if replaying.count >= MAX_REPLAYS {
         return Err(DelegationFault::Loop.because("the request was replayed too many times"));
     }
-    let instance = instruction.instance.map(Instance::new);
+    let instance =
+        instruction.instance.map(|name| Instance::new(name, instruction.allows_other_target));
     let route = destination(exchange, entry, settings, &instruction.names, instance.as_ref())?;
     if let Some(instance) = &instance {
         // Waiting helps a missing instance, but not an ambiguous one.
@@ -96,7 +97,7 @@ fn begin_replay(
 }
 
 /// The route of the first of `names` that has an available target, or else of the first that exists.
-/// With an `instance`, the choice is among the routes that have it, if any does.
+/// The routes that have the `instance` come first, and exclude the others if it is required.
 ///
 /// Without names, the request stays with the rule that has matched it.
 fn destination(
@@ -122,9 +123,10 @@ fn destination(
     let has_instance = |route: &Arc<ActiveRoute>| {
         instance.is_some_and(|it| route.payload.upstreams.iter().any(|target| it.matches(target)))
     };
-    if routes.iter().any(has_instance) {
+    if instance.is_some_and(|it| !it.allows_other_target) && routes.iter().any(has_instance) {
         routes.retain(has_instance);
     }
+    routes.sort_by_key(|route| !has_instance(route));
 
     let now = exchange.worker.clock.now();
     let is_available = |route: &&Arc<ActiveRoute>| {

@@ -46,6 +46,15 @@ pub struct ReplayHeaders {
     pub response: HeaderName,
     /// The request header that tells the next target about the replay.
     pub source: HeaderName,
+    /// The request header that names the preferred instance, if another target gets the request.
+    pub unavailable: HeaderName,
+}
+
+impl ReplayHeaders {
+    /// The request headers that only the node may set.
+    pub fn request(&self) -> [&HeaderName; 2] {
+        [&self.source, &self.unavailable]
+    }
 }
 
 impl Delegation {

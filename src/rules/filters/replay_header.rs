@@ -18,6 +18,8 @@ pub struct ReplayInstruction<'h> {
     pub names: Vec<&'h str>,
     /// The `HOST` or `HOST:PORT` of one target.
     pub instance: Option<&'h str>,
+    /// Whether the instance comes from `prefer_instance`, so that another target may replace it.
+    pub allows_other_target: bool,
     /// The text for the next target, with any quotes.
     pub state: Option<&'h str>,
 }
@@ -38,11 +40,16 @@ impl<'h> ReplayInstruction<'h> {
         let text = str::from_utf8(value).ok().filter(is_text).ok_or(MALFORMED)?;
 
         let (mut names, mut instance, mut state) = (None, None, None);
+        let mut allows_other_target = false;
         for pair in pairs(text).map(str::trim).filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').ok_or(MALFORMED)?;
             let slot = match key.trim_end() {
                 "region" | "app" => &mut names,
                 "instance" => &mut instance,
+                "prefer_instance" => {
+                    allows_other_target = true;
+                    &mut instance
+                }
                 "state" => &mut state,
                 _ => return Err("the replay header has an unknown key"),
             };
@@ -62,7 +69,7 @@ impl<'h> ReplayInstruction<'h> {
         if !names.iter().chain(&instance).all(|name| is_single_name(name)) {
             return Err(MALFORMED);
         }
-        Ok(ReplayInstruction { names, instance, state })
+        Ok(ReplayInstruction { names, instance, allows_other_target, state })
     }
 }
 
@@ -123,7 +130,8 @@ mod tests {
             ("app=api,instance=10.0.0.7:80", &["api"], Some("10.0.0.7:80"), None),
             (r#"region="iad, ord";state="a;b=c""#, &["iad", "ord"], None, Some(r#""a;b=c""#)),
         ] {
-            let expected = ReplayInstruction { names: names.to_vec(), instance, state };
+            let names = names.to_vec();
+            let expected = ReplayInstruction { names, instance, allows_other_target: false, state };
 
             assert_eq!(ReplayInstruction::parse(value.as_bytes()), Ok(expected), "{value}");
         }
@@ -147,6 +155,8 @@ mod tests {
             "region=a,b",
             r#"region="a,instance=b""#,
             "instance=a state=b",
+            "instance=a;prefer_instance=a",
+            r#"prefer_instance="a,b""#,
             "region=a;state=ü",
             &long,
         ] {
@@ -157,7 +167,7 @@ mod tests {
     proptest! {
         #[test]
         fn every_key_is_followed_or_header_is_refused(
-            keys in Just(vec!["app", "instance", "elsewhere"]).prop_shuffle(),
+            keys in Just(vec!["app", "instance", "prefer_instance", "elsewhere"]).prop_shuffle(),
             count in 1..=3_usize,
             separator in "[;, ]{1,2}",
             quote in "\"?",
@@ -169,11 +179,13 @@ mod tests {
             let parsed = ReplayInstruction::parse(value.as_bytes()).ok();
 
             let is_separated = count == 1 || separator.contains([';', ',']);
-            let is_valid = is_separated && !keys.contains(&"elsewhere");
+            let instances = keys.iter().filter(|key| key.ends_with("instance")).count();
+            let is_valid = is_separated && instances < 2 && !keys.contains(&"elsewhere");
             let expected = ReplayInstruction {
                 names: Vec::from_iter(keys.contains(&"app").then_some("a")),
-                instance: keys.contains(&"instance").then_some("a"),
-                ..ReplayInstruction::default()
+                instance: (instances > 0).then_some("a"),
+                allows_other_target: keys.contains(&"prefer_instance"),
+                state: None,
             };
             prop_assert_eq!(parsed, is_valid.then_some(expected), "{}", value);
         }

@@ -63,15 +63,17 @@ impl Sender<'_> {
 
     /// Returns how long the chosen replica is tried alone, or `None` if there must be no race.
     ///
-    /// A request that a hash or cookie binds to its replica does not race if it can wait for a
-    /// comparison probe (see `outwait`). Otherwise its head start covers one lost SYN, so that a
-    /// lost packet does not cost the client its session.
+    /// A request that a hash, a cookie or a replay binds to its replica does not race if it can
+    /// wait for a comparison probe (see `outwait`). Otherwise its head start covers one lost SYN,
+    /// so that a lost packet does not cost the client its session.
     fn head_start(&self, limit: Instant) -> Option<Duration> {
         let exchange = self.exchange;
         let cell = &self.attempt.target().cell;
         let usual = self.usual_connect_time();
 
-        let is_bound = exchange.hash_key.is_some() || exchange.replica_tag.get().0 > 0;
+        let is_bound = exchange.hash_key.is_some()
+            || exchange.replica_tag.get().0 > 0
+            || exchange.instance().is_some();
         if !is_bound || !cell.has_worked(exchange.worker.clock.now()) {
             return Some(usual);
         }

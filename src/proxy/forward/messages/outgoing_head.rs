@@ -79,6 +79,15 @@ impl TargetAttempt<'_> {
         }
 
         write_fields(exchange, own.as_ref(), traceparent.as_ref(), out);
+
+        // Without this header, the target would probably ask for the same instance again.
+        if let Some(preferred) = exchange.instance()
+            && !preferred.matches(self.upstream())
+            && let Some(replay) = exchange.replay_headers()
+            && let Ok(name) = HeaderValue::from_bytes(preferred.name.as_bytes())
+        {
+            out.add(&replay.unavailable, &name);
+        }
     }
 
     /// Returns all header fields for the target, except the fields that frame the body.

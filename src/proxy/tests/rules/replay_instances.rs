@@ -13,8 +13,10 @@ use crate::tests::balance::replicas;
 use crate::tests::downstream::passthrough::rule;
 use crate::tests::relays::health::checks;
 use crate::tests::relays::requests::{address, first, relay};
-use crate::tests::test_proxy::{Origin, TestProxy, closed_port, echo, read_all, status};
+use crate::tests::test_proxy::{Origin, TestProxy, closed_port, echo, field, read_all, status};
 use crate::tests::upstream::sleeping_targets::{sleeping_server, until_waiting};
+
+const UNAVAILABLE: &str = "proxy-preferred-instance-unavailable";
 
 /// The rule `one`, which tries its `targets` in order, replays among them, and waits for them.
 fn waiting(targets: &[SocketAddr], mut data: Value) -> Rule {
@@ -156,4 +158,53 @@ fn list_of_names_yields_rule_that_has_instance() {
     let ask = format!("x-ask: app=\"primary,spare\";instance={}\r\n", owner.address);
 
     assert!(is_from(&get(&logged.proxy, &ask), &owner));
+}
+
+#[test]
+fn preferred_instance_gets_request_while_it_is_available() {
+    let [other, owner] = [(); 2].map(|()| Origin::start(named));
+    let (mut logged, local) = start(json!({}), &other);
+    let in_order = json!({ "balance": { "policy": "first" } });
+    let primary = internal(&[other.address, owner.address], in_order);
+    assert!(logged.proxy.put("primary", primary).is_empty());
+
+    let ask = format!("x-ask: app=primary;prefer_instance={}\r\n", owner.address);
+    let response = post(&logged.proxy, &format!("{ask}{UNAVAILABLE}: forged\r\n"), "");
+
+    assert!(is_from(&response, &owner), "{response}");
+    assert_eq!(field(&local.next().1, UNAVAILABLE), None);
+    assert_eq!(field(&owner.next().1, UNAVAILABLE), None);
+}
+
+#[test]
+fn other_target_replaces_unavailable_preferred_instance_without_waiting() {
+    let other = Origin::start(echo);
+    let (gone, unknown) = (closed_port(), closed_port());
+    let (mut logged, _local) = start(json!({}), &other);
+    let primary = internal(&[gone, other.address], json!({ "waitForTarget": "5m" }));
+    assert!(logged.proxy.put("primary", primary).is_empty());
+
+    for preferred in [gone, unknown] {
+        let ask = format!("x-ask: app=primary;prefer_instance={preferred}\r\n");
+        let response = post(&logged.proxy, &ask, "order");
+
+        assert!(response.ends_with("order"), "{response}");
+        assert_eq!(field(&other.next().1, UNAVAILABLE), Some(&*preferred.to_string()));
+    }
+}
+
+#[test]
+fn write_that_preferred_instance_may_have_run_goes_nowhere_else() {
+    let other = Origin::start(named);
+    let crashing = Origin::start(|_, _| false);
+    let (mut logged, _local) = start(json!({}), &other);
+    let primary = internal(&[other.address, crashing.address], json!({}));
+    assert!(logged.proxy.put("primary", primary).is_empty());
+
+    let ask = format!("x-ask: app=primary;prefer_instance={}\r\n", crashing.address);
+    let response = get(&logged.proxy, &ask);
+
+    crashing.next();
+    assert_eq!(status(&response), 502, "{response}");
+    assert!(other.is_left_alone());
 }

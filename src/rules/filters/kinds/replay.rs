@@ -27,8 +27,13 @@ fn read(
 ) -> Option<Filter> {
     let name = settings.read("header", response_header, findings);
     let name = name.as_deref().unwrap_or(DEFAULT_HEADER);
-    let headers =
-        ReplayHeaders { response: name.parse().ok()?, source: format!("{name}-src").parse().ok()? };
+    // With `fly-replay`, the request headers get the names that Fly.io uses.
+    let prefix = name.strip_suffix("-replay").unwrap_or(name);
+    let headers = ReplayHeaders {
+        response: name.parse().ok()?,
+        source: format!("{name}-src").parse().ok()?,
+        unavailable: format!("{prefix}-preferred-instance-unavailable").parse().ok()?,
+    };
 
     let rules = Delegation::read_rules(settings, text::label, findings);
     Some(Filter::Other(Arc::new(Delegation { trigger: Trigger::Replay(headers), rules })))
