@@ -42,8 +42,9 @@ impl Sender<'_> {
         &mut self,
         response: TargetResponse,
     ) -> Result<Response<ProxyBody>, RequestFailure> {
-        let TargetResponse { head, lease, at } = response;
+        let TargetResponse { head, mut lease, at } = response;
         self.attempt.decline(at);
+        lease.assume_unread_body();
         if self.attempt.progress.is_complete() && !head.status().is_informational() {
             retry::discard(lease);
         }

@@ -19,3 +19,4 @@ pub(super) mod sleeping_targets;
 mod stalled_uploads;
 pub(super) mod targets;
 mod targets_tls;
+mod unread_bodies;

@@ -13,8 +13,8 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use http::Response;
 use http::header::HeaderMap;
+use http::{Response, StatusCode};
 use http_body::{Body, Frame};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::unconstrained;
@@ -49,6 +49,8 @@ pub(crate) struct Http1Connection<B = RequestBody> {
     interim: u8,
     /// Whether the method is HEAD, so that the response has no body.
     to_head: bool,
+    /// Whether the last request has a body.
+    has_body: bool,
     /// Whether the target has yet to answer the last request or hello.
     is_unanswered: bool,
     /// Whether the target keeps the connection open.
@@ -84,6 +86,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             scanned: 0,
             interim: 0,
             to_head: false,
+            has_body: false,
             is_unanswered: false,
             keeps: true,
             reuse_limits: ReuseLimits::UNLIMITED,
@@ -143,6 +146,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         framing: BodyFraming,
         body: B,
     ) {
+        self.has_body = !body.is_end_stream();
         self.outgoing.begin(head, framing, body);
 
         // The connection is not reused unless the response allows it.
@@ -152,6 +156,15 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         self.interim = 0;
         self.is_unanswered = true;
         self.remote.watch.wrote();
+    }
+
+    /// Excludes the connection from reuse if the request has a body, after a response that targets
+    /// usually send without reading the body.
+    ///
+    /// Such a target may close the connection without announcing it, or read the body as the next
+    /// request. Either would fail another client's request.
+    pub(crate) fn assume_unread_body(&mut self) {
+        self.keeps &= !self.has_body;
     }
 
     /// Decides whether dropping this connection in the middle of an exchange must reset it.
@@ -320,6 +333,9 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
                 }
                 ParsedHead::Head(head) => {
                     self.keeps = head.keeps;
+                    if head.response.status() == StatusCode::PAYLOAD_TOO_LARGE {
+                        self.assume_unread_body();
+                    }
                     self.decoder = head.body;
                     self.scanned = 0;
                     self.is_unanswered = false;

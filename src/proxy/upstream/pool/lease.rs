@@ -165,6 +165,14 @@ impl Lease {
         self.endpoint.learned.idle_limit.closed(self.idle);
     }
 
+    /// Records that the target has probably not read the request body. That concerns only HTTP/1.1,
+    /// because a stream does not affect the next one.
+    pub(crate) fn assume_unread_body(&mut self) {
+        if let Carrier::Http1(connection) = &mut self.carrier {
+            connection.assume_unread_body();
+        }
+    }
+
     /// Excludes the connection from reuse.
     pub(crate) fn spoil(&mut self) {
         self.spoilt = true;
