@@ -5,7 +5,8 @@
 
 Needs root, PostgreSQL, psycopg, nft, ip, unshare and setpriv. Everything runs on loopback in a new network namespace.
 
-Each of two regions has a node, an application and a database. The rules are those of docs/guides/primary-region.md.
+Each of two regions has a node, two application servers and a database. The rules are those that replay writes in
+docs/guides/primary-region.md.
 The nodes add the round trip with --simulate, because not every kernel has netem, so replication is not delayed.
 Each region's processes have their own group id, by which the packet filter finds the connections between regions.
 """
@@ -38,7 +39,8 @@ from harness.waiting import timed_wait, wait_until
 
 HOSTS = {"fra": "127.0.1.1", "sin": "127.0.2.1"}
 GROUPS = {"fra": 61001, "sin": 61002}
-PORT = 8080
+BLUE_PORTS = (8080, 8081)
+GREEN_PORTS = (8082, 8083)
 ROUND_TRIP_SECONDS = 0.1
 REQUESTS_PER_SECOND = 40
 # A write takes this long after its commit, so that faults hit writes that are stored but not yet acknowledged.
@@ -71,7 +73,7 @@ def is_primary(region):
     return query(region, "SELECT NOT pg_is_in_recovery()")[0][0]
 
 
-def serve(region, deliveries):
+def serve(region, port, deliveries):
     """Runs the application. It logs each write that it receives as a primary, whether or not it then stores it."""
 
     class Handler(QuietHandler):
@@ -80,7 +82,7 @@ def serve(region, deliveries):
 
         def do_GET(self):
             if self.path == "/primary":
-                self.respond(200 if is_primary(region) else 503)
+                self.respond(200 if is_primary(region) else 409)
             else:
                 query(region, "SELECT count(*) FROM writes")
                 self.respond(200)
@@ -103,7 +105,7 @@ def serve(region, deliveries):
                 self.send_header(name, value)
             self.end_headers()
 
-    TargetServer(Handler, HOSTS[region], PORT)
+    TargetServer(Handler, HOSTS[region], port)
     threading.Event().wait()
 
 
@@ -142,6 +144,7 @@ class Deployment:
         self.deliveries = fleet.home / "deliveries"
         self.databases = {}
         self.applications = {}
+        self.ports = dict.fromkeys(HOSTS, BLUE_PORTS)
         # When each region was a primary, and when its server was down.
         self.terms = [Period("fra")]
         self.outages = []
@@ -174,9 +177,14 @@ class Deployment:
             )  # fmt: skip
         self.fleet.wait_for_nodes("is ready", lambda node: node.is_ready())
 
-    def apply_rules(self):
-        targets = [{"url": f"http://{host}:{PORT}", "region": region} for region, host in HOSTS.items()]
+    def apply_rules(self, *flags):
+        targets = [
+            {"url": f"http://{host}:{port}", "region": region}
+            for region, host in HOSTS.items()
+            for port in self.ports[region]
+        ]
         check = {"path": "/primary", "host": "app.test", "selectsRole": True, "exclusive": True, "interval": "2s"}
+        check["exclusiveBy"] = "region"
         replay = {"rules": {"primary": "app-primary"}}
         local = {"regions": [{"use": [["own"], ["any"]]}]}
         app = {"match": {"hosts": ["app.test"]}, "filters": [{"replay": replay}], "balance": local, "targets": targets}
@@ -187,7 +195,7 @@ class Deployment:
             "waitForTarget": "10s",
         }
         rules = [{"id": "app", "data": app}, {"id": "app-primary", "data": primary}]
-        self.fleet.run("apply", "-f", "-", given=json.dumps(rules))
+        self.fleet.run("apply", "-f", "-", *flags, given=json.dumps(rules))
 
     def run_tool(self, *command):
         subprocess.run([*AS_USER, *command], stdout=subprocess.DEVNULL, check=True)
@@ -202,9 +210,15 @@ class Deployment:
         self.databases[region] = self.fleet.spawn(name, command)
         wait_until_started(self.databases[region], accepts_queries)
 
-        command = [sys.executable, __file__, "--serve", region, self.deliveries]
-        self.applications[region] = self.fleet.spawn(f"{region}-application", command)
-        wait_until_started(self.applications[region], lambda: is_listening(f"{HOSTS[region]}:{PORT}"))
+        self.start_applications(region)
+
+    def start_applications(self, region):
+        self.applications[region] = []
+        for port in self.ports[region]:
+            command = [sys.executable, __file__, "--serve", region, str(port), self.deliveries]
+            application = self.fleet.spawn(f"{region}-application", command)
+            wait_until_started(application, lambda port=port: is_listening(f"{HOSTS[region]}:{port}"))
+            self.applications[region].append(application)
 
     def start_replica(self, region, primary):
         folder = self.fleet.home / f"{region}-database"
@@ -213,9 +227,10 @@ class Deployment:
         self.start_server(region)
 
     def stop_primary(self, region):
-        """The application crashes. The database shuts down cleanly, so a replica gets all of its writes."""
+        """The applications crash. The database shuts down cleanly, so a replica gets all of its writes."""
         self.outages.append(Period(region))
-        self.fleet.stop(self.applications[region], kill=True)
+        for application in self.applications[region]:
+            self.fleet.stop(application, kill=True)
         self.stored_at(region)
         self.stop_database(region)
         next(term for term in reversed(self.terms) if term.region == region).ended = time.time()
@@ -286,6 +301,24 @@ def rejoin(deployment, traffic, region, primary):
     timed_wait(f"{region} reads locally again", reads_locally, PATIENCE_SECONDS)
     deployment.outages[-1].ended = time.time()
     wait_for_writes(traffic, primary)
+
+
+def deploy(deployment, traffic, primary):
+    """Replaces all servers of the primary region with one change of the rules."""
+    print(f"=== a blue/green deployment in {primary}", flush=True)
+    began = time.time()
+    blue = deployment.applications[primary]
+    deployment.ports[primary] = GREEN_PORTS
+    deployment.start_applications(primary)
+    deployment.apply_rules("--wait")
+    wait_for_writes(traffic, primary)
+
+    for application in blue:
+        deployment.fleet.stop(application)
+    wait_for_writes(traffic, primary)
+
+    failed = [it for it in traffic.results if it.response.began > began and not it.server]
+    expect("requests that failed during the deployment", failed, [])
 
 
 def fail_over(deployment, traffic, old, new):
@@ -370,6 +403,7 @@ def main(binary):
             deployment.start()
             with Traffic(deployment.send, REQUESTS_PER_SECOND) as traffic:
                 wait_for_writes(traffic, "fra")
+                deploy(deployment, traffic, "fra")
                 cut_links(traffic, "fra")
                 fail_over(deployment, traffic, "fra", "sin")
                 # Writes on open connections still reach the primary, but their responses are lost.
@@ -388,8 +422,8 @@ def main(binary):
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["--serve", region, deliveries]:
-            serve(region, pathlib.Path(deliveries))
+        case ["--serve", region, port, deliveries]:
+            serve(region, int(port), pathlib.Path(deliveries))
         case [binary]:
             main(binary)
         case _:

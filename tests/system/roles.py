@@ -1,24 +1,23 @@
 #!/usr/bin/env python3
-"""With Redis and Sentinel, no acknowledged write is lost once a node has seen the new primary.
+"""With Redis and PostgreSQL, a node sends no write to the old primary once it has seen the new one.
 
-    tests/system/roles.py target/release/tradewind [SCENARIO…] [--path direct|relay] [--without-exclusive]
+    target/venv/bin/python tests/system/roles.py target/release/tradewind [SCENARIO…] [--database NAME]
 
-Needs root, Redis 7 with Sentinel, nft, ip and unshare. Everything runs on loopback in a new network namespace.
+Needs root, Redis 7 with Sentinel, PostgreSQL, psycopg, nft, ip and unshare. Everything runs on loopback in a new
+network namespace.
 
-In each failover, the node `veteran` has seen every change, and the node `newcomer` starts while two servers claim
-the role. Each node has a writer that connects for every write, and one that keeps its connection. A write is lost
-if it was acknowledged, but the final primary does not have it. The test must fail with --without-exclusive.
+The node `direct` reaches the servers itself, and the node `relayed` reaches them through a relay. Each node has a
+writer that connects for every write, and one that keeps its connection, as a pool does.
 """
 
 import argparse
 import collections
-import contextlib
 import dataclasses
 import datetime
+import functools
 import itertools
 import json
 import re
-import socket
 import subprocess
 import threading
 import time
@@ -29,26 +28,21 @@ from harness.fleet import HTTP, Fleet
 from harness.isolation import enter_network_namespace
 from harness.ports import is_listening, loopback, split
 from harness.processes import wait_until_started
-from harness.waiting import expect_eventually, poll, timed_wait, wait_until
+from harness.waiting import expect_eventually, timed_wait, wait_until
+from role_databases import SENTINELS, Postgres, Redis, RedisConnection, ask
 
-# Each server has its own IP address, so that a packet filter can separate them.
-SERVERS = [f"127.0.1.{number}:6379" for number in (1, 2, 3)]
-SENTINELS = [f"127.0.2.{number}:26379" for number in (1, 2, 3)]
-OLD_PRIMARY = SERVERS[0]
+DATABASES = {
+    "redis": Redis,
+    "postgres": functools.partial(Postgres, replica_status=409),
+    # As with Patroni, a replica and a stopped database have the same status.
+    "postgres-503": functools.partial(Postgres, replica_status=503),
+}
 CHECK_SECONDS = 2
 # The pause between writes. It limits how precisely a late write is measured.
-WRITE_PAUSE_SECONDS = 0.01
+WRITE_PAUSE_SECONDS = 0.02
 # Longer than `waitForTarget`, so that a writer does not give up before the node does.
 WRITE_TIMEOUT_SECONDS = 35
 HOLDER_METRIC = re.compile(r'^tradewind_target_role\{.*target="tcp://([\d.:]+).* 1$', re.MULTILINE)
-SENTINEL = """bind {host}
-bind-source-addr {host}
-port {port}
-dir {home}
-sentinel monitor main {primary} 2
-sentinel down-after-milliseconds main 3000
-sentinel failover-timeout main 10000
-"""
 PARTITION = """table inet partition {{
     chain input {{
         type filter hook input priority 0
@@ -58,39 +52,6 @@ PARTITION = """table inet partition {{
 }}"""
 
 
-class RedisError(OSError):
-    pass
-
-
-class Redis(contextlib.AbstractContextManager):
-    """One connection to a server, a Sentinel or a node."""
-
-    def __init__(self, address, timeout=5):
-        self.socket = socket.create_connection(split(address), timeout)
-        self.replies = self.socket.makefile("rb")
-
-    def __exit__(self, *_):
-        self.replies.close()
-        self.socket.close()
-
-    def call(self, command):
-        self.socket.sendall(f"{command}\r\n".encode())
-        return self.read()
-
-    def read(self):
-        line = self.replies.readline().decode()
-        # A node that does not have the rule yet responds with an HTTP error.
-        if not line.endswith("\r\n") or line[0] not in "+:$*":
-            raise RedisError(line.strip() or "the connection was closed")
-
-        kind, value = line[0], line[1:-2]
-        if kind == "*":
-            return [self.read() for _ in range(int(value))]
-        if kind == "$":
-            return None if value == "-1" else self.replies.read(int(value) + 2)[:-2].decode()
-        return value
-
-
 @dataclasses.dataclass(frozen=True)
 class Write:
     """An acknowledged write. The times are those of the wall clock, as in a node's log."""
@@ -98,17 +59,17 @@ class Write:
     value: str
     server: str
     began: float
-    acknowledged: float
 
 
 class Writer:
-    """Adds unique values to a set through one node, and reconnects after an error."""
+    """Writes unique values through one node, and reconnects after an error."""
 
-    def __init__(self, node, address, is_long_lived):
+    def __init__(self, connect, node, address, is_pooled):
+        self.connect = connect
         self.node = node
         self.address = address
-        self.is_long_lived = is_long_lived
-        self.name = f"{node}/{'long-lived' if is_long_lived else 'per-write'}"
+        self.is_pooled = is_pooled
+        self.name = f"{node}/{'pooled' if is_pooled else 'per-write'}"
         self.writes = []
         self.errors = collections.Counter()
         self.numbers = itertools.count()
@@ -126,300 +87,251 @@ class Writer:
     def use_connection(self):
         """The first write begins with its connection, because that is when the node chooses the server."""
         began = time.time()
-        with Redis(self.address, WRITE_TIMEOUT_SECONDS) as connection:
-            server = re.search(r"laddr=(\S+)", connection.call("CLIENT INFO"))[1]
+        with self.connect(self.address, WRITE_TIMEOUT_SECONDS) as connection:
+            server = connection.server()
             while True:
                 value = f"{self.name}/{next(self.numbers)}"
-                connection.call(f"SADD writes {value}")
-                self.writes.append(Write(value, server, began, time.time()))
-                if not self.is_long_lived or self.stopped.wait(WRITE_PAUSE_SECONDS):
+                connection.write(value)
+                self.writes.append(Write(value, server, began))
+                if not self.is_pooled or self.stopped.wait(WRITE_PAUSE_SECONDS):
                     return
                 began = time.time()
+
+    def stop(self):
+        self.stopped.set()
+        self.thread.join(WRITE_TIMEOUT_SECONDS)
 
     def wait_for_writes_at(self, server):
         count = len(self.writes)
         wait_until(f"{self.name} writes to {server}", lambda: any(it.server == server for it in self.writes[count:]))
 
 
-def ask(address, command):
-    """Returns the reply, or an empty string if there is none."""
-    with contextlib.suppress(OSError), Redis(address) as connection:
-        return connection.call(command)
-    return ""
-
-
-def claimants():
-    return [server for server in SERVERS if "role:master" in ask(server, "INFO replication")]
-
-
-def is_ready_for_failover(sentinel):
-    replicas = [dict(zip(it[::2], it[1::2], strict=True)) for it in ask(sentinel, "SENTINEL REPLICAS main")]
-    usable = [it for it in replicas if it["flags"] == "slave" and it["master-link-status"] == "ok"]
-    return len(usable) == len(SERVERS) - 1 and len(ask(sentinel, "SENTINEL SENTINELS main")) == len(SENTINELS) - 1
-
-
 class Deployment:
-    """Three Redis servers, three Sentinels, and a fleet whose rule `redis` follows the primary."""
+    """A database, and a fleet whose rule `db` follows its primary."""
 
-    def __init__(self, fleet, uses_relay, is_exclusive):
+    def __init__(self, fleet, database):
         self.fleet = fleet
-        self.uses_relay = uses_relay
-        self.is_exclusive = is_exclusive
-        self.servers = {}
+        self.database = database
+        self.primary = database.servers[0]
         self.writers = []
-        # When the metric of a node first showed a server with the role, by node and server.
-        self.first_shown = {}
+        self.restarts = itertools.count()
+        # When the previous failover was verified.
+        self.verified = 0
 
     def start(self):
-        for server in SERVERS:
-            self.start_server(server)
-        wait_until("the replicas are in sync", lambda: ask(OLD_PRIMARY, "INFO replication").count("state=online") == 2)
-        for sentinel in SENTINELS:
-            self.start_sentinel(sentinel)
-
+        self.database.start()
         self.fleet.start_orchestrator()
-        if self.uses_relay:
-            token = self.fleet.join_token("relay", "sin")
-            self.fleet.start_node("relay", "--join", token, "--allow-target", "127.0.1.0/24", relay=True)
-        self.apply_rule()
-        self.start_node("veteran")
+        self.start_node("relay", "sin", relay=True)
 
-        wait_until("the Sentinels know all servers", lambda: all(map(is_ready_for_failover, SENTINELS)))
-        for writer in self.writers:
-            writer.wait_for_writes_at(OLD_PRIMARY)
-
-    def start_server(self, server):
-        host, port = split(server)
-        folder = self.fleet.home / host
-        folder.mkdir(exist_ok=True)
-        command = [
-            "redis-server", "--bind", host, "--bind-source-addr", host, "--port", str(port), "--dir", folder,
-            "--save", "", "--repl-diskless-sync-delay", "0", "--protected-mode", "no",
-        ]  # fmt: skip
-        if server != OLD_PRIMARY:
-            command += ["--replicaof", *OLD_PRIMARY.split(":")]
-
-        self.servers[server] = self.fleet.spawn(f"redis-{host}", command)
-        wait_until_started(self.servers[server], lambda: is_listening(server))
-
-    def start_sentinel(self, sentinel):
-        host, port = split(sentinel)
-        file = self.fleet.home / f"sentinel-{host}.conf"
-        primary = OLD_PRIMARY.replace(":", " ")
-        file.write_text(SENTINEL.format(host=host, port=port, home=self.fleet.home, primary=primary))
-        self.fleet.spawn(f"sentinel-{host}", ["redis-sentinel", file])
-
-    def apply_rule(self):
-        check = {
-            "tcp": True,
-            "send": "INFO replication\r\n",
-            "expect": "role:master",
-            "selectsRole": True,
-            "exclusive": self.is_exclusive,
-            "interval": f"{CHECK_SECONDS}s",
-        }
-        location = {"region": "sin", "via": "region"} if self.uses_relay else {}
+        check = {**self.database.check, "selectsRole": True, "exclusive": True, "interval": f"{CHECK_SECONDS}s"}
         data = {
-            "match": {"ports": ["redis"]},
+            "match": {"ports": ["db"]},
             "filters": [{"tcp": {}}],
-            "targets": [{"url": f"tcp://{server}", **location} for server in SERVERS],
+            "targets": [{"url": f"tcp://{it}", "region": "sin", "via": "region"} for it in self.database.servers],
             "health": {"active": check},
-            "connections": {"closeWithTarget": True},
             "waitForTarget": "30s",
         }
-        self.fleet.run("apply", "-f", "-", given=json.dumps({"id": "redis", "data": data}))
+        self.fleet.run("apply", "-f", "-", given=json.dumps({"id": "db", "data": data}))
 
-    def start_node(self, name):
+        self.start_writing_node("direct", "sin")
+        self.start_writing_node("relayed", "fra")
+        self.wait_for_writes()
+        self.verified = time.time()
+
+    def start_node(self, name, region, *flags, relay=False):
+        token = self.fleet.join_token(name, region)
+        return self.fleet.start_node(
+            name, "--join", token, "--hot-restart", self.fleet.home / f"{name}.socket", *flags,
+            "--allow-target", "127.0.1.0/24", "--traffic-threads", "2", "--access-log", "off", relay=relay,
+        )  # fmt: skip
+
+    def start_writing_node(self, name, region):
         """Its writers try to connect from the start, so they also cover the time before the first check."""
         address = loopback(next(self.fleet.ports))
-        node = self.fleet.start_node(
-            name, "--join", self.fleet.join_token(name, "fra"), "--port", f"redis={address}",
-            "--allow-target", "127.0.1.0/24", "--traffic-threads", "2", "--access-log", "off",
-        )  # fmt: skip
-        self.writers += [Writer(name, address, is_long_lived) for is_long_lived in (False, True)]
+        node = self.start_node(name, region, "--port", f"db={address}")
+        self.writers += [Writer(self.database.connect, name, address, is_pooled) for is_pooled in (False, True)]
         wait_until_started(node.process, lambda: is_listening(address))
 
-    def stop_writers(self):
+    def hot_restart(self):
+        """Replaces the processes of all nodes. The old ones keep their open connections."""
+        number = next(self.restarts)
+        before = {name: self.count_in_logs(name, "has taken over the listeners") for name in self.fleet.nodes}
+        for node in self.fleet.nodes.values():
+            node.process = self.fleet.spawn(f"{node.name}.{number}", node.command)
+        self.fleet.wait_for_nodes(
+            "is replaced",
+            lambda node: self.count_in_logs(node.name, "has taken over the listeners") > before[node.name],
+        )
+
+    def logs(self, node):
+        """The log of each process that the node has had."""
+        return [path.read_text() for path in self.fleet.home.glob(f"{node}.*log")]
+
+    def count_in_logs(self, node, text):
+        return sum(log.count(text) for log in self.logs(node))
+
+    def wait_for_writes(self):
         for writer in self.writers:
-            writer.stopped.set()
-        for writer in self.writers:
-            writer.thread.join(WRITE_TIMEOUT_SECONDS)
+            writer.wait_for_writes_at(self.primary)
 
     def holders(self, node):
         """The servers that have the role according to the node's metric."""
         token = (self.fleet.home / "orchestrator/operator.token").read_text().strip()
         url = f"http://{loopback(self.fleet.nodes[node].status_port)}/metrics"
         with HTTP.open(urllib.request.Request(url, headers={"authorization": f"Bearer {token}"}), timeout=5) as page:
-            found = HOLDER_METRIC.findall(page.read().decode())
+            return HOLDER_METRIC.findall(page.read().decode())
 
-        for server in found:
-            self.first_shown.setdefault((node, server), time.time())
-        return found
+    def seen_at(self, node):
+        """When the last process of the node saw the new primary. One that starts later is told of it."""
 
-    def wait_until_seen(self, node, server):
-        wait_until(f"{node} sees the role at {server}", lambda: server in self.holders(node), interval=0.05)
+        def first_in(log):
+            lines = (it for it in log.splitlines() if "now holds the exclusive role" in it and self.primary in it)
+            times = (datetime.datetime.fromisoformat(re.search(r"\d{4}-[\d-]+T[\d:.]+Z", it)[0]) for it in lines)
+            return next((it.timestamp() for it in times if it.timestamp() > self.verified), 0)
 
-    def seen_at(self, node, server):
-        """When the node saw that the server has the role. Only an exclusive role has a line in the log."""
-        if not self.is_exclusive:
-            return self.first_shown[node, server]
-
-        lines = (self.fleet.home / f"{node}.log").read_text().splitlines()
-        found = [line for line in lines if "target now holds the exclusive role" in line and server in line]
-        require(found, f"{node} has not logged that {server} holds the role")
-        return datetime.datetime.fromisoformat(re.search(r"\d{4}-\d\d-\d\dT[\d:.]+Z", found[0])[0]).timestamp()
+        seen = max(map(first_in, self.logs(node)))
+        require(seen, f"{node} has not logged that {self.primary} holds the role")
+        return seen
 
     def role_problems(self):
         report = json.loads(self.fleet.attempt("check", "-o", "json").stdout)
-        return [problem for problem in report["details"] if problem["kind"].startswith("role_")]
+        return [problem["kind"] for problem in report["details"] if problem["kind"].startswith("role_")]
 
-    def show(self, *command):
-        result = self.fleet.attempt(*command)
-        print(f"$ tradewind {' '.join(command)}\n{result.stdout}{result.stderr}(exit code {result.returncode})")
+    def verify_failover(self):
+        """A write that was already on its way when its node saw the change may be lost."""
+        expect_eventually("claimants", self.database.claimants, [self.primary])
+        self.wait_for_writes()
+
+        for writer in self.writers:
+            expect_eventually(f"holders at {writer.node}", functools.partial(self.holders, writer.node), [self.primary])
+            seen = self.seen_at(writer.node)
+            writes = [it for it in writer.writes if it.began > self.verified]
+            stored = self.database.stored(self.primary)
+            lost = [it for it in writes if it.value not in stored]
+            print(f"{writer.name}: {len(writes)} acknowledged, of which {len(lost)} are lost")
+            expect(f"losses of {writer.name} after its node saw the change", [it for it in lost if it.began > seen], [])
+        self.verified = time.time()
 
 
-def wait_for_promotion():
-    return wait_until("Sentinel promotes a replica", lambda: set(claimants()) - {OLD_PRIMARY}, 60, 0.05).pop()
-
-
-def returning(deployment):
+def crash(deployment, meanwhile):
     """The primary crashes, and restarts with its old configuration after the failover."""
-    deployment.fleet.stop(deployment.servers[OLD_PRIMARY], kill=True)
-    primary = wait_for_promotion()
-    deployment.wait_until_seen("veteran", primary)
+    database, old = deployment.database, deployment.primary
+    print(f"--- {old} crashes", flush=True)
+    database.crash(old)
+    meanwhile()
+    deployment.primary = database.replace(old)
+    deployment.wait_for_writes()
 
-    deployment.start_server(OLD_PRIMARY)
-    observe_conflict(deployment, primary)
-    verify_failover(deployment, primary)
+    print(f"--- {old} returns", flush=True)
+    database.start_server(old)
+    expect("claimants", set(database.claimants()), {old, deployment.primary})
+    timed_wait("`check` reports the conflict", lambda: "role_conflict" in deployment.role_problems(), 30, 0.5)
+    meanwhile()
+    deployment.wait_for_writes()
+
+    database.demote(old, deployment.primary)
+    deployment.verify_failover()
 
 
-def manual(deployment):
-    """Sentinel promotes a replica, and demotes the old primary only some seconds later."""
-    expect("reply to SENTINEL FAILOVER", ask(SENTINELS[0], "SENTINEL FAILOVER main"), "OK")
-    primary = wait_for_promotion()
+def switch(deployment, new, meanwhile):
+    """An operator moves the role. If the check can show a promotion, the old primary is demoted only afterwards."""
+    database, old = deployment.database, deployment.primary
+    print(f"--- switching from {old} to {new}", flush=True)
+    if not database.promotes_first:
+        database.stop_server(old)
+    database.promote(new)
+    deployment.primary = new
 
-    observe_conflict(deployment, primary)
-    verify_failover(deployment, primary)
+    meanwhile()
+    deployment.wait_for_writes()
+    database.demote(old, new)
+    deployment.verify_failover()
+    # Let every node see that the old primary is a replica now.
+    timed_wait("`check` no longer reports the role", lambda: not deployment.role_problems(), 90, 0.5)
+    time.sleep(2 * CHECK_SECONDS)
+
+
+def failovers(deployment, meanwhile=lambda: None):
+    """A crash, a returning primary, a manual failover and a switchback."""
+    first = deployment.primary
+    crash(deployment, meanwhile)
+    time.sleep(2 * CHECK_SECONDS)
+
+    second = deployment.primary
+    switch(deployment, first, meanwhile)
+    switch(deployment, second, meanwhile)
+
+
+def hot_restarts(deployment):
+    """The same, with a hot restart of every node during each of them."""
+    failovers(deployment, deployment.hot_restart)
 
 
 def partition(deployment):
-    """The primary loses its replicas and the Sentinels, but the nodes still reach it."""
-    others = ", ".join(split(address)[0] for address in SERVERS[1:] + SENTINELS)
-    rules = PARTITION.format(old=split(OLD_PRIMARY)[0], others=others)
-    subprocess.run(["nft", "-f", "-"], input=rules, text=True, check=True)
+    """Redis's primary loses its replicas and the Sentinels, but the nodes still reach it. A node starts meanwhile."""
+    database, old = deployment.database, deployment.primary
+    others = ", ".join(split(address)[0] for address in (*database.servers[1:], *SENTINELS))
+    subprocess.run(["nft", "-f", "-"], input=PARTITION.format(old=split(old)[0], others=others), text=True, check=True)
     try:
-        primary = wait_for_promotion()
-        observe_conflict(deployment, primary)
+        deployment.primary = database.replace(old)
+        deployment.wait_for_writes()
+        deployment.start_writing_node("newcomer", "sin")
+        timed_wait("`check` reports the conflict", lambda: "role_conflict" in deployment.role_problems(), 30, 0.5)
+        deployment.fleet.nodes["newcomer"].wait_until_ready()
     finally:
         subprocess.run(["nft", "delete", "table", "inet", "partition"], check=True)
 
-    verify_failover(deployment, primary)
+    deployment.verify_failover()
+    of_newcomer = [it for writer in deployment.writers if writer.node == "newcomer" for it in writer.writes]
+    expect("writes of the new node to the old primary", [it for it in of_newcomer if it.server == old], [])
 
 
 def maxclients(deployment):
-    """A primary that refuses the connections of the health check keeps its working ones."""
-    writer = next(writer for writer in deployment.writers if writer.is_long_lived)
-    errors = writer.errors.copy()
+    """A Redis primary that refuses the connections of the health check keeps its working ones."""
+    pooled = [writer for writer in deployment.writers if writer.is_pooled]
+    errors = [writer.errors.copy() for writer in pooled]
 
-    with Redis(OLD_PRIMARY) as admin:
+    with RedisConnection(deployment.primary) as admin:
         # Only the nodes may connect from now on, so that each refusal is that of a check.
-        for other in deployment.writers:
-            if other is not writer:
-                other.stopped.set()
-                other.thread.join()
+        for writer in deployment.writers:
+            if not writer.is_pooled:
+                writer.stop()
         admin.call("CONFIG SET maxclients 1")
 
         def refusals():
             return int(re.search(r"rejected_connections:(\d+)", admin.call("INFO stats"))[1])
 
-        timed_wait("the primary refuses six checks", lambda: refusals() >= 6)
-        deployment.show("check")
-        deployment.show("targets")
-        writer.wait_for_writes_at(OLD_PRIMARY)
+        timed_wait("the primary refuses twelve checks", lambda: refusals() >= 12)
+        for writer in pooled:
+            writer.wait_for_writes_at(deployment.primary)
         admin.call("CONFIG SET maxclients 1000")
 
-    expect_eventually("reply on a new connection", lambda: ask(writer.address, "PING"), "PONG")
-    expect("errors on the long-lived connection", dict(writer.errors - errors), {})
+    for writer, before in zip(pooled, errors, strict=True):
+        expect_eventually("reply on a new connection", functools.partial(ask, writer.address, "PING"), "PONG")
+        expect(f"errors of {writer.name}", dict(writer.errors - before), {})
 
 
-def observe_conflict(deployment, primary):
-    """Starts the second node while two servers claim the role."""
-    both = [OLD_PRIMARY, primary]
-    expect("claimants before the newcomer starts", claimants(), both)
-    deployment.start_node("newcomer")
-    deployment.fleet.nodes["newcomer"].wait_until_ready()
-    deployment.wait_until_seen("veteran", primary)
-    expect("claimants after the newcomer has started", claimants(), both)
-    if not deployment.is_exclusive:
-        time.sleep(2 * CHECK_SECONDS)
-        return
-
-    def has_conflict():
-        return any(problem["kind"] == "role_conflict" for problem in deployment.role_problems())
-
-    timed_wait("`check` reports the conflict", has_conflict, 30, 0.5)
-    # The reports of the nodes are some seconds old. This wait only makes the printed output more useful.
-    poll(lambda: re.search(f"{primary} +holds the role", deployment.fleet.run("targets")), 3 * CHECK_SECONDS, 0.5)
-    deployment.show("check")
-    deployment.show("targets")
+SCENARIOS = {scenario.__name__: scenario for scenario in (failovers, hot_restarts, partition, maxclients)}
+ONLY_FOR_REDIS = ("partition", "maxclients")
 
 
-def verify_failover(deployment, primary):
-    expect_eventually("claimants at the end", claimants, [primary])
-    for node in ("veteran", "newcomer"):
-        deployment.wait_until_seen(node, primary)
-        expect_eventually(f"holders in the metric of {node}", lambda node=node: deployment.holders(node), [primary])
-    for writer in deployment.writers:
-        writer.wait_for_writes_at(primary)
-    timed_wait("`check` no longer reports the role", lambda: not deployment.role_problems(), 90, 0.5)
-
-    deployment.stop_writers()
-    stored = set(ask(primary, "SMEMBERS writes"))
-    violations = {writer: count_violations(deployment, writer, primary, stored) for writer in deployment.writers}
-    on_new = sum(count for writer, count in violations.items() if not writer.is_long_lived)
-    on_long_lived = sum(count for writer, count in violations.items() if writer.is_long_lived)
-    expect("avoidable losses on new connections", on_new, 0)
-    expect("avoidable losses on long-lived connections", on_long_lived, 0)
-
-
-def count_violations(deployment, writer, primary, stored):
-    """Prints the writer's results. A write that was already on its way when the node saw the change may be lost."""
-    seen = deployment.seen_at(writer.node, primary)
-    lost = [write for write in writer.writes if write.value not in stored]
-    late = [write for write in lost if write.began > seen]
-    lags = [write.acknowledged - seen for write in writer.writes if write.server != primary]
-    last = f"{1000 * max(lags):+.0f} ms" if lags else "never"
-    print(
-        f"{writer.name}: {len(writer.writes)} acknowledged, {len(lost) - len(late)} lost before the node saw the "
-        f"new primary, {len(late)} after; last acknowledgement by the old primary: {last}"
-    )
-
-    # The newcomer's first checks show both claimants, so it must not lose any write. Through a relay, it gets the
-    # results of the relay instead, which may be older than the promotion.
-    has_always_seen_primary = writer.node == "newcomer" and not deployment.uses_relay
-    return len(lost if has_always_seen_primary else late)
-
-
-SCENARIOS = {scenario.__name__: scenario for scenario in (returning, manual, partition, maxclients)}
-
-
-def run(options, name, path):
-    with Fleet(options.binary, "roles") as fleet:
-        deployment = Deployment(fleet, uses_relay=path == "relay", is_exclusive=not options.without_exclusive)
+def run(binary, scenario, database):
+    with Fleet(binary, "roles") as fleet:
+        deployment = Deployment(fleet, DATABASES[database](fleet))
         try:
             deployment.start()
-            SCENARIOS[name](deployment)
+            SCENARIOS[scenario](deployment)
         finally:
             for writer in deployment.writers:
                 writer.stopped.set()
+            deployment.database.stop()
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("binary")
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"default: {' '.join(SCENARIOS)}")
-    parser.add_argument("--path", choices=["direct", "relay"], help="default: both")
-    parser.add_argument("--without-exclusive", action="store_true", help="show that the test detects lost writes")
+    parser.add_argument("--database", choices=DATABASES, help="default: all")
     options = parser.parse_intermixed_args()
     if unknown := set(options.scenarios) - set(SCENARIOS):
         parser.error(f"unknown scenarios: {', '.join(sorted(unknown))}")
@@ -427,14 +339,17 @@ def main():
     enter_network_namespace()
 
     failed = []
-    paths = [options.path] if options.path else ["direct", "relay"]
-    for path, name in itertools.product(paths, options.scenarios or SCENARIOS):
-        print(f"=== {name}, {path}", flush=True)
+    databases = [options.database] if options.database else DATABASES
+    for database, scenario in itertools.product(databases, options.scenarios or SCENARIOS):
+        if scenario in ONLY_FOR_REDIS and database != "redis":
+            continue
+
+        print(f"=== {scenario}, {database}", flush=True)
         try:
-            run(options, name, path)
+            run(options.binary, scenario, database)
         except Failure as failure:
             print(failure, flush=True)
-            failed.append(f"{name} ({path})")
+            failed.append(f"{scenario} ({database})")
 
     require(not failed, ", ".join(failed))
     print("passed")
