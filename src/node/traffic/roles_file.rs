@@ -96,3 +96,59 @@ fn write(path: &Path, saved: &SavedElections) {
 
 const FILE: &str = "roles.json";
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use tradewind_model::moment::WallTime;
+    use tradewind_proxy::routes::table::{RouteChange, RoutesState};
+    use tradewind_rules::wire::document::rule_data_from_json;
+
+    use super::*;
+
+    /// Starts with a file, activates the rule `db`, and returns the file that a hot restart leaves.
+    async fn handed_over(file: &[u8], is_hot_restart: bool) -> Value {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join(FILE), file).unwrap();
+        let mut routes = RoutesState::new(Arc::default());
+        let roles = RolesFile::open(data.path(), routes.elections(), is_hot_restart);
+
+        let check = json!({ "path": "/", "selectsRole": true, "exclusive": true });
+        let targets = ["http://127.0.0.1:1", "http://127.0.0.1:2"];
+        let rule = json!({ "targets": targets, "health": { "active": check } });
+        let rule = rule_data_from_json("db", &rule).unwrap();
+        let (id, rule) = (rule.id, Some(Arc::new(rule.rule)));
+        routes.apply(vec![RouteChange { id, version: None, rule, created: WallTime(0) }]);
+
+        roles.hand_over().await;
+        roles.save(false).await;
+        serde_json::from_slice(&std::fs::read(data.path().join(FILE)).unwrap()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn restart_keeps_holder_and_rivals_but_only_hot_restart_keeps_results() {
+        let members = json!({
+            "http://127.0.0.1:1": { "result": "pass", "isFormer": true, "isRival": true },
+            "http://127.0.0.1:2": { "result": "pass" },
+        });
+        let election =
+            json!({ "holder": "http://127.0.0.1:2", "isHolderUsed": true, "members": members });
+        let file = json!({ "db": election, "deleted": election }).to_string();
+
+        for is_hot_restart in [false, true] {
+            let saved = handed_over(file.as_bytes(), is_hot_restart).await;
+
+            assert_eq!(saved["db"]["holder"], "http://127.0.0.1:2");
+            assert_eq!(saved["db"]["members"]["http://127.0.0.1:1"]["isRival"], true);
+            assert_eq!(saved["db"]["isHolderUsed"], is_hot_restart);
+            assert_eq!(saved["deleted"], Value::Null);
+        }
+    }
+
+    #[tokio::test]
+    async fn corrupt_file_is_replaced() {
+        let saved = handed_over(b"{\"db\": {\"hol", true).await;
+
+        assert_eq!(saved["db"]["members"]["http://127.0.0.1:1"]["result"], "unknown");
+    }
+}
