@@ -3810,10 +3810,16 @@ components:
         - tcp
       properties:
         exclusive:
-          description: >-
-            Only one target may have the role. If several pass the check, a node keeps
-            using the holder unless it saw another target being promoted. Requires `selectsRole`.
+          description: "Whether only one target may have the role: true for a primary, and false for replicas. If several targets claim an exclusive role, a node keeps using the holder unless it saw a promotion."
           type: boolean
+        exclusiveBy:
+          description: >-
+            With "region", the targets of one region hold an exclusive role together, as
+            application servers beside a database's primary do. Each listed target needs a
+            `region`.
+          enum:
+          - region
+          type: string
         expect:
           description: A string that the first 64 KiB of the response to a `tcp` check must contain.
           type: string
@@ -3881,7 +3887,7 @@ components:
           description: >-
             Uses the check to select targets by role, such as a database primary. A target
             with a different response receives no traffic, and is not reported as a problem
-            as long as one target passes.
+            as long as one target passes. Requires `exclusive`.
           type: boolean
         send:
           description: >-
