@@ -201,7 +201,7 @@ impl Election {
             if member.is_promoted_by(seen) {
                 promoted.push(name);
             }
-            member.record(seen, now);
+            member.record(seen);
         }
 
         // A holder that is only down remains the holder.
@@ -264,7 +264,7 @@ impl Member {
             }
     }
 
-    fn record(&mut self, seen: Observation, now: Moment) {
+    fn record(&mut self, seen: Observation) {
         self.confirmed = Some(seen);
         if self.result == seen.result {
             return;
@@ -274,7 +274,7 @@ impl Member {
         self.is_former &= seen.result != Other;
         self.is_rival &= !matches!(seen.result, Other | Error);
         self.result = seen.result;
-        self.since = now;
+        self.since = seen.answered;
     }
 
     fn is_newer_than(&self, change: Moment) -> bool {

@@ -169,7 +169,7 @@ fn invariants_hold_in_every_state() {
 
 #[test]
 #[ignore = "slow"]
-fn nightly_invariants_hold_in_every_order_of_probes() {
+fn invariants_hold_in_every_order_of_probes() {
     for replica in [Other, Error] {
         let deliver = |before: &Election, results| {
             Vec::from(ORDERS.map(|order| in_order(before, results, order)))

@@ -139,9 +139,6 @@ proptest! {
         let mut node = Node::start(seed, has_relay, servers.results(replica));
 
         for (event, restart) in steps {
-            let before = used(&ideal).to_owned();
-            let (event, later) = event.get(&servers.events()).clone();
-            servers = later;
             if restart < 2 {
                 node.restart(restart == 0);
             }
@@ -149,6 +146,15 @@ proptest! {
                 ideal = ideal.restarted();
             }
 
+            // A restarted node first gets the relay's results from before the next event.
+            if restart == 1 && has_relay {
+                ideal = after_round(&ideal, servers.results(replica));
+                node.settle(servers.results(replica));
+            }
+
+            let before = used(&ideal).to_owned();
+            let (event, later) = event.get(&servers.events()).clone();
+            servers = later;
             ideal = after_round(&ideal, servers.results(replica));
             let history = node.settle(servers.results(replica));
 
