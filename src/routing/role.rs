@@ -24,6 +24,8 @@ pub struct Election {
     /// Invariant: one of `members`.
     holder: Option<String>,
     is_holder_used: bool,
+    /// Whether the holder has been in use ever since a promotion.
+    is_holder_promoted: bool,
     members: BTreeMap<String, Member>,
     /// A digest of the health check that the results come from.
     question: u64,
@@ -79,6 +81,12 @@ impl Election {
     /// The member that holds the role. It may be down.
     pub fn holder(&self) -> Option<&str> {
         self.holder.as_deref()
+    }
+
+    /// The holder, if it has been in use ever since a promotion. A relay reports this to other nodes,
+    /// which may not have seen its previous result.
+    pub fn promoted(&self) -> Option<&str> {
+        self.holder().filter(|_| self.is_holder_used && self.is_holder_promoted)
     }
 
     /// The names of all members.
@@ -160,11 +168,13 @@ impl Election {
         let promoted = self.record(&observed);
 
         let candidates = if !promoted.is_empty() {
+            self.is_holder_promoted = true;
             promoted
         } else if let Some((name, _)) = self.used_holder().filter(|(_, it)| it.result == Pass) {
             vec![name]
         } else {
             self.is_holder_used = false;
+            self.is_holder_promoted = false;
             if !self.awaited().is_empty() {
                 return;
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tradewind_model::moment::Moment;
 
-use self::CheckResult::{Other, Pass, Silent, Unknown};
+use self::CheckResult::{Pass, Silent, Unknown};
 
 /// What a health check shows about a role. A region has the first result that any of its servers has.
 #[derive(
@@ -40,7 +40,7 @@ pub enum RoleProbe {
 /// What a relay knows about a server. Among several relays, the least report counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RoleReport {
-    /// The server passes, and stated another role directly before.
+    /// The server passes, and has taken the role by a promotion.
     Promoted,
     /// Any other result.
     Shows(CheckResult),
@@ -79,7 +79,7 @@ pub struct ResultHistory {
     failures: u32,
     /// The probes in a row that have timed out.
     timeouts: u32,
-    /// Whether the present pass began as a promotion.
+    /// Whether a relay has reported a promotion during the present pass.
     is_promoted: bool,
 }
 
@@ -114,11 +114,6 @@ impl ResultHistory {
         self.last.answered
     }
 
-    /// The present result, as a relay reports it.
-    pub fn report(&self) -> RoleReport {
-        if self.is_promoted { RoleReport::Promoted } else { RoleReport::Shows(self.last.result) }
-    }
-
     /// Records a probe that ran from `asked` to `answered`.
     ///
     /// It takes `fall` failures to end a pass, and `fall` timeouts to end another result. One error
@@ -142,7 +137,6 @@ impl ResultHistory {
         };
 
         if is_confirmed {
-            self.is_promoted = result == Pass && (self.is_promoted || before == Other);
             self.last = Observation { result, asked, answered, ..Observation::default() };
         }
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::incident::OnCall;
 use super::telemetry::export;
-use crate::harness::{Fleet, http, run};
+use crate::harness::{DEADLINE, Fleet, eventually, http, run};
 use crate::target::{response, serve};
 
 #[test]
@@ -109,7 +109,10 @@ fn check_reports_missing_role_for_rule_only() {
 
     status.store(200, SeqCst);
     on_call.wait_until_healthy();
-    let targets = String::from_utf8(on_call.0(&["targets"]).stdout).unwrap();
+    let targets = eventually(DEADLINE, "the node reports the holder", || {
+        let targets = String::from_utf8(on_call.0(&["targets"]).stdout).unwrap();
+        targets.contains("holds the role").then_some(targets)
+    });
     let holders = Vec::from_iter(targets.lines().filter(|line| line.contains("holds the role")));
     assert_eq!(holders.len(), 1, "{targets}");
     assert!(holders[0].contains(&promoted.to_string()), "{targets}");

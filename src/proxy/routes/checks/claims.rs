@@ -25,7 +25,8 @@ pub(super) struct RoleClaims {
     unreported_since: Option<Moment>,
     /// Brings forward the next poll of the target's relays.
     poll: Option<Arc<Notify>>,
-    roles: Vec<Weak<ExclusiveRole>>,
+    /// The roles in which the target takes part, each with the identity of the target's member.
+    roles: Vec<(Weak<ExclusiveRole>, u64)>,
 }
 
 impl RoleClaims {
@@ -54,9 +55,18 @@ impl TargetCheck {
         }
     }
 
-    /// What this node reports about the target as a relay.
+    /// What this node reports about the target as a relay. Promotions come from its elections, because
+    /// those survive a hot restart.
     pub(crate) fn role_report(&self) -> RoleReport {
-        self.claims.locked().probed.report()
+        let claims = self.claims.locked();
+        let is_promoted = |(role, member): &(Weak<ExclusiveRole>, u64)| {
+            role.upgrade().is_some_and(|role| role.has_promoted(*member))
+        };
+
+        match claims.probed.observation().result {
+            Pass if claims.roles.iter().any(is_promoted) => RoleReport::Promoted,
+            result => RoleReport::Shows(result),
+        }
     }
 
     /// Records a probe that began at `asked`.
@@ -106,15 +116,15 @@ impl TargetCheck {
     }
 
     /// Makes `role` review its holder after each result of this check.
-    pub(crate) fn join_role(&self, role: &Arc<ExclusiveRole>) {
+    pub(crate) fn join_role(&self, role: &Arc<ExclusiveRole>, member: u64) {
         let roles = &mut self.claims.locked().roles;
-        roles.retain(|role| role.strong_count() > 0);
-        roles.push(Arc::downgrade(role));
+        roles.retain(|(role, _)| role.strong_count() > 0);
+        roles.push((Arc::downgrade(role), member));
     }
 
     /// The roles in which the target takes part, the oldest first.
     pub(crate) fn roles(&self) -> Vec<Arc<ExclusiveRole>> {
-        self.claims.locked().roles.iter().filter_map(Weak::upgrade).collect()
+        self.claims.locked().roles.iter().filter_map(|(role, _)| role.upgrade()).collect()
     }
 
     fn review_roles(&self) {

@@ -16,7 +16,7 @@ use tradewind_routing::role::{Election, InUse};
 use crate::routes::active::Upstream;
 use crate::routes::checks::HostCheck;
 
-// The values of `ExclusiveRole::holder` and `ExclusiveRole::used` that identify no member.
+// The values of an `ExclusiveRole`'s atomics that identify no member.
 const NOBODY: u64 = 0;
 const UNDECIDED: u64 = 1;
 const PASSING: u64 = 2;
@@ -32,6 +32,8 @@ pub(crate) struct ExclusiveRole {
     holder: AtomicU64,
     /// The identity of the member that is in use.
     used: AtomicU64,
+    /// The identity of the holder, if it has the role by a promotion.
+    promoted: AtomicU64,
     /// Notified when `holder` or `used` changes.
     pub(crate) changed: Notify,
     /// Notified when the state that survives a restart changes.
@@ -98,6 +100,7 @@ impl ExclusiveRole {
             servers,
             holder: election.holder().map_or(NOBODY, identity).into(),
             used: UNDECIDED.into(),
+            promoted: NOBODY.into(),
             election: Mutex::new(election),
             lineage,
             changed: Notify::new(),
@@ -105,7 +108,7 @@ impl ExclusiveRole {
         });
 
         for server in &role.servers {
-            server.check.join_role(&role);
+            server.check.join_role(&role, identity(&server.member));
         }
         role.review();
         role
@@ -143,6 +146,11 @@ impl ExclusiveRole {
         Some(self.holder.load(Relaxed)).filter(|holder| *holder != NOBODY)
     }
 
+    /// Whether the member with this identity has the role by a promotion.
+    pub(crate) fn has_promoted(&self, member: u64) -> bool {
+        self.promoted.load(Relaxed) == member
+    }
+
     pub(super) fn in_use(&self) -> InUse {
         match self.used.load(Relaxed) {
             NOBODY => InUse::Nobody,
@@ -161,6 +169,7 @@ impl ExclusiveRole {
             InUse::Nobody => NOBODY,
         };
 
+        self.promoted.store(election.promoted().map_or(NOBODY, identity), Relaxed);
         let has_moved = self.holder.swap(holder, Relaxed) != holder;
         if self.used.swap(used, Relaxed) != used || has_moved {
             self.changed.notify_waiters();

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Network;
 use tradewind_model::rule::{ActiveHealth, Balance, Probe, Rule};
-use tradewind_routing::role::history::CheckResult;
+use tradewind_routing::role::history::{CheckResult, RoleReport};
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::requests::{address, first, knowing, node, only_from_sin, post, relay};
@@ -21,7 +21,9 @@ use crate::routes::probe_failure::ProbeFailure;
 use crate::routes::prober::Prober;
 use crate::routes::table::RoutesState;
 use crate::tests::balance::replicas::{self, named};
-use crate::tests::test_proxy::{Origin, Setup, TestProxy, echo, eventually, field, ok, status};
+use crate::tests::test_proxy::{
+    Origin, Setup, TestProxy, closed_port, echo, eventually, field, forward, ok, status,
+};
 use crate::tests::upstream::roles::{DEAD, ERROR, PRIMARY, REPLICA, exclusive, observe};
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
@@ -171,6 +173,24 @@ fn node_follows_exclusive_role_through_relay() {
     observe(&relay, &[REPLICA, Err(ProbeFailure::Busy)]);
     node.wait_until_down(&[true, true]);
     eventually("the holder is only busy", || node.checks[1].is_busy());
+}
+
+#[test]
+fn relay_reports_promotion_that_happens_during_its_hot_restart() {
+    let mut data = exclusive("1h");
+    let target =
+        |_| json!({ "url": format!("http://{}", closed_port()), "region": "sin", "via": "region" });
+    data["targets"] = (0..2).map(target).collect();
+    let rule = rule_data_from_json("one", &data).unwrap().rule;
+    let old = relay(rule.clone(), &Arc::default());
+    observe(&old, &[PRIMARY, REPLICA]);
+
+    let mut new = relay(forward(&[closed_port()]), &Arc::default());
+    new.state.elections().restore(old.state.elections().snapshot());
+    new.put("one", rule);
+    observe(&new, &[PRIMARY, PRIMARY]);
+
+    assert_eq!(checks(&new)[1].role_report(), RoleReport::Promoted);
 }
 
 #[test]

@@ -26,7 +26,9 @@ struct Rounds {
 }
 
 impl Rounds {
-    fn number(&mut self, election: Election) -> usize {
+    fn number(&mut self, mut election: Election) -> usize {
+        // This flag is only reported, and affects no choice.
+        election.is_holder_promoted = false;
         *self.numbers.entry(election).or_insert_with_key(|election| {
             let holder = NAMES.iter().position(|name| election.holder() == Some(name));
             let used = holder.filter(|_| election.in_use() == InUse::Holder);

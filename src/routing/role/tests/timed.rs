@@ -14,10 +14,11 @@ const HURRIED_INTERVAL: Duration = Duration::from_millis(250);
 /// Long enough for every result to be confirmed and reported.
 const SETTLING: Duration = Duration::from_secs(20);
 
-/// A node, and the relay that probes for it if it has one. The relay knows nothing of the election,
-/// so it hurries no probe.
+/// A node, and the relay that probes for it if it has one. The relay hurries no probe, as if it
+/// had only some of the servers.
 struct Node {
     election: Election,
+    at_relay: Election,
     checks: [Check; 3],
     has_relay: bool,
     now: Moment,
@@ -38,6 +39,7 @@ impl Node {
     fn start(seed: u64, has_relay: bool, results: Results) -> Node {
         let mut node = Node {
             election: Election::default(),
+            at_relay: Election::default(),
             checks: Default::default(),
             has_relay,
             now: Moment::START + TICK,
@@ -66,7 +68,7 @@ impl Node {
         while self.now < end {
             self.now = self.now + TICK;
             for at in 0..3 {
-                if self.advance(at, results[at]) {
+                if self.advance(at, results) {
                     self.review(results);
                     history += used(&self.election);
                 }
@@ -76,10 +78,10 @@ impl Node {
     }
 
     /// Advances the check of one server. Returns whether the node has got a result.
-    fn advance(&mut self, at: usize, result: Option<CheckResult>) -> bool {
+    fn advance(&mut self, at: usize, results: Results) -> bool {
         let now = self.now;
         let check = &mut self.checks[at];
-        let Some(result) = result else {
+        let Some(result) = results[at] else {
             *check = Check::default();
             return false;
         };
@@ -99,10 +101,21 @@ impl Node {
             return ended.is_some();
         }
 
+        let listed = (0..3).filter(|at| results[*at].is_some());
+        if ended.is_some() {
+            self.at_relay
+                .review(listed.map(|at| (NAMES[at], self.checks[at].probed.observation())));
+        }
+
+        let check = &mut self.checks[at];
         let is_due = now >= check.next_poll;
         if is_due {
+            let report = match check.probed.observation().result {
+                Pass if self.at_relay.promoted() == Some(NAMES[at]) => RoleReport::Promoted,
+                result => RoleReport::Shows(result),
+            };
             let lag = (FALL + 1) * (INTERVAL + TIMEOUT);
-            check.reported.record_report(check.probed.report(), lag, now, now + TICK / 2);
+            check.reported.record_report(report, lag, now, now + TICK / 2);
             check.next_poll = now + INTERVAL.mul_f64(self.rng.random_range(0.4..0.5));
         }
         is_due
