@@ -68,13 +68,14 @@ impl HealthReport {
         found.map_or(RoleReport::Shows(Unknown), |(_, report)| report)
     }
 
-    /// The best result that any of `reports` has for the check with this id.
+    /// The best result that any of `reports` has for the check with this id, unless there is no report.
     pub(crate) fn best_role<'r>(
         reports: impl Iterator<Item = &'r HealthReport>,
         id: u64,
-    ) -> RoleReport {
-        let unknown = RoleReport::Shows(Unknown);
-        reports.map(|report| report.role(id)).filter(|it| *it != unknown).min().unwrap_or(unknown)
+    ) -> Option<RoleReport> {
+        reports
+            .map(|report| report.role(id))
+            .min_by_key(|it| (*it == RoleReport::Shows(Unknown), *it))
     }
 
     /// Encodes the report as eight bytes for each id, in network byte order.

@@ -85,8 +85,21 @@ impl TargetCheck {
     }
 
     /// Records the result of a round of polls that began at `asked`. A target on which no relay
-    /// reports keeps its result for a while, and is then considered silent.
-    pub(crate) fn record_reported_role(&self, mut report: RoleReport, asked: Moment, now: Moment) {
+    /// reports keeps its result for a while, and is then considered silent. `None` means that no
+    /// relay has responded.
+    pub(crate) fn record_reported_role(
+        &self,
+        report: Option<RoleReport>,
+        asked: Moment,
+        now: Moment,
+    ) {
+        // A relay of 0.7.0 says nothing about a passing target unless the rule has `exclusive`. Taking
+        // that for silence would make a role of several replicas look exclusive.
+        if report == Some(RoleReport::Shows(Unknown)) && !self.health.options.is_exclusive() {
+            return;
+        }
+
+        let mut report = report.unwrap_or(RoleReport::Shows(Unknown));
         let mut claims = self.claims.locked();
         if report != RoleReport::Shows(Unknown) {
             claims.unreported_since = None;

@@ -11,7 +11,8 @@ use serde_json::json;
 use tokio::sync::watch;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Network;
-use tradewind_model::rule::{ActiveHealth, Balance, Probe, Rule};
+use tradewind_model::rule::{ActiveHealth, Balance, Exclusivity, Probe, Rule};
+use tradewind_routing::role::InUse;
 use tradewind_routing::role::history::{CheckResult, RoleReport};
 use tradewind_rules::wire::document::rule_data_from_json;
 
@@ -191,6 +192,27 @@ fn relay_reports_promotion_that_happens_during_its_hot_restart() {
     observe(&new, &[PRIMARY, PRIMARY]);
 
     assert_eq!(checks(&new)[1].role_report(), RoleReport::Promoted);
+}
+
+#[test]
+fn role_is_not_guessed_while_relay_reports_no_marks() {
+    let mut data = exclusive("1h");
+    let remote =
+        json!({ "url": format!("http://{}", closed_port()), "region": "sin", "via": "region" });
+    data["targets"] = json!([format!("http://{}", closed_port()), remote]);
+    let mut stored = rule_data_from_json("one", &data).unwrap().rule;
+    stored.health.active.as_mut().unwrap().options.exclusivity = Exclusivity::Unstated;
+    let node = first(stored, &[closed_port()]);
+    let in_use_after = |report, minutes: [u64; 2]| {
+        for now in minutes.map(|it| node.clock.now() + Duration::from_mins(it)) {
+            checks(&node)[1].record_reported_role(report, now, now);
+        }
+        node.state.elections().snapshot()["one"].in_use()
+    };
+    observe(&node, &[PRIMARY]);
+
+    assert_eq!(in_use_after(Some(RoleReport::Shows(CheckResult::Unknown)), [1, 2]), InUse::Passing);
+    assert_eq!(in_use_after(None, [3, 4]), InUse::Holder);
 }
 
 #[test]
