@@ -3815,7 +3815,7 @@ components:
         exclusiveBy:
           description: >-
             With "region", the targets of one region hold an exclusive role together, as
-            application servers beside a database's primary do. Each listed target needs a
+            application servers next to a database's primary do. Each listed target needs a
             `region`.
           enum:
           - region

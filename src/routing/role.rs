@@ -11,28 +11,28 @@ pub mod history;
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use tradewind_model::moment::Moment;
+use tradewind_model::words;
 
 use self::history::CheckResult::{Error, Other, Pass, Silent, Unknown};
 use self::history::{CheckResult, Observation, Promotion};
 
-/// The state of one exclusive role. Its serialised form is a node's file `roles.json`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+/// The state of one exclusive role. The public fields are those that a node saves and restores.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Election {
-    /// Invariant: one of `members`.
-    holder: Option<String>,
-    is_holder_used: bool,
+    /// The member that holds the role. It may be down.
+    pub holder: Option<String>,
+    /// Whether the holder may get traffic.
+    pub is_holder_used: bool,
     /// Whether the holder has been in use ever since a promotion.
-    is_holder_promoted: bool,
-    members: BTreeMap<String, Member>,
+    pub is_holder_promoted: bool,
+    /// The members by name.
+    pub members: BTreeMap<String, Member>,
     /// A digest of the health check that the results come from.
-    question: u64,
+    pub question: u64,
     /// `None` if the rule says that the role is exclusive.
-    guess: Option<Guess>,
+    pub guess: Option<Guess>,
     /// When the passing members last changed, or the holder lost the role.
-    #[serde(skip)]
     changed: Moment,
 }
 
@@ -49,32 +49,34 @@ pub enum InUse {
     Nobody,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Member {
-    result: CheckResult,
+/// What an election knows about one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Member {
+    /// The last result.
+    pub result: CheckResult,
     /// Another member has taken the role from it, and it has not stated another role since.
-    is_former: bool,
+    pub is_former: bool,
     /// It passes, and did not respond before.
-    is_returned: bool,
-    /// It has passed beside the holder while it was former or returned, so it is probably an old
-    /// primary.
-    is_rival: bool,
+    pub is_returned: bool,
+    /// It has passed alongside the holder while `is_former` or `is_returned` was set, so it is
+    /// probably an old primary.
+    pub is_rival: bool,
     /// When `result` began.
-    #[serde(skip)]
     since: Moment,
     /// The last confirmation of `result` by the present check and process.
-    #[serde(skip)]
     confirmed: Option<Observation>,
 }
 
-/// How a role is treated if its rule does not say whether it is exclusive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Guess {
-    Pending,
-    Shared,
-    Exclusive,
+words! {
+    /// How a role is treated if its rule does not say whether it is exclusive. Nodes save the strings.
+    pub enum Guess {
+        /// No member has passed in a complete round of probes yet.
+        Pending = "pending",
+        /// Several members passed in the first such round.
+        Shared = "shared",
+        /// One member did.
+        Exclusive = "exclusive",
+    }
 }
 
 impl Election {
@@ -87,11 +89,6 @@ impl Election {
     /// which may not have seen its previous result.
     pub fn promoted(&self) -> Option<&str> {
         self.holder().filter(|_| self.is_holder_used && self.is_holder_promoted)
-    }
-
-    /// The names of all members.
-    pub fn members(&self) -> impl Iterator<Item = &str> {
-        self.members.keys().map(String::as_str)
     }
 
     /// Which members may get traffic. Under a guess, a passing member is never refused for lack of
@@ -139,7 +136,7 @@ impl Election {
         }
     }
 
-    /// What survives a restart: the holder, the former holders and the rivals, but no result.
+    /// What survives a restart: the holder, the previous holders and the rivals, but no result.
     pub fn restarted(&self) -> Election {
         let kept = self.members.iter().filter_map(|(name, &Member { is_former, is_rival, .. })| {
             let is_kept = is_former || is_rival || self.holder() == Some(name);

@@ -2,14 +2,18 @@
 //!
 //! The file normally has only what survives a restart. For a hot restart it has the whole elections.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 use tradewind_platform::storage::deferred;
-use tradewind_proxy::routes::roles::elections::{Elections, SavedElections};
+use tradewind_proxy::routes::elections::{Elections, SavedElections};
+use tradewind_routing::role::history::CheckResult;
+use tradewind_routing::role::{Election, Guess, Member};
 
 /// The file that stores who holds each exclusive role.
 pub(crate) struct RolesFile {
@@ -19,11 +23,32 @@ pub(crate) struct RolesFile {
     is_handed_over: Arc<Mutex<bool>>,
 }
 
+/// An [`Election`] in the file.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct StoredElection {
+    holder: Option<String>,
+    is_holder_used: bool,
+    is_holder_promoted: bool,
+    members: BTreeMap<String, StoredMember>,
+    question: u64,
+    guess: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct StoredMember {
+    result: String,
+    is_former: bool,
+    is_returned: bool,
+    is_rival: bool,
+}
+
 impl RolesFile {
     /// Restores the saved elections. A file that cannot be read does not keep the node from starting.
     pub(crate) fn open(data: &Path, elections: Arc<Elections>, is_hot_restart: bool) -> RolesFile {
         let path = data.join(FILE);
-        match std::fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?)) {
+        match read(&path) {
             Ok(saved) => elections.restore(if is_hot_restart { saved } else { restarted(saved) }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => tracing::warn!(
@@ -87,11 +112,55 @@ fn restarted(whole: SavedElections) -> SavedElections {
     whole.into_iter().map(|(owner, election)| (owner, election.restarted())).collect()
 }
 
+fn read(path: &Path) -> io::Result<SavedElections> {
+    let stored: BTreeMap<String, StoredElection> = serde_json::from_slice(&std::fs::read(path)?)?;
+    Ok(stored.into_iter().map(|(owner, stored)| (owner, stored.into_election())).collect())
+}
+
 fn write(path: &Path, saved: &SavedElections) {
     if saved.is_empty() {
         return deferred::remove(path);
     }
-    deferred::write(path, &serde_json::to_vec(saved).expect("all keys are strings"));
+    let stored =
+        BTreeMap::from_iter(saved.iter().map(|(owner, it)| (owner, StoredElection::of(it))));
+    deferred::write(path, &serde_json::to_vec(&stored).expect("all keys are strings"));
+}
+
+impl StoredElection {
+    fn of(election: &Election) -> StoredElection {
+        let member = |(name, member): (&String, &Member)| {
+            let Member { result, is_former, is_returned, is_rival, .. } = *member;
+            let result = result.as_str().to_owned();
+            (name.clone(), StoredMember { result, is_former, is_returned, is_rival })
+        };
+
+        StoredElection {
+            holder: election.holder.clone(),
+            is_holder_used: election.is_holder_used,
+            is_holder_promoted: election.is_holder_promoted,
+            members: election.members.iter().map(member).collect(),
+            question: election.question,
+            guess: election.guess.map(|guess| guess.as_str().to_owned()),
+        }
+    }
+
+    fn into_election(self) -> Election {
+        let mut election = Election::default();
+        election.holder = self.holder;
+        election.is_holder_used = self.is_holder_used;
+        election.is_holder_promoted = self.is_holder_promoted;
+        election.question = self.question;
+        election.guess = self.guess.as_deref().and_then(Guess::parse);
+
+        for (name, stored) in self.members {
+            let member = election.members.entry(name).or_default();
+            member.result = CheckResult::parse(&stored.result).unwrap_or_default();
+            member.is_former = stored.is_former;
+            member.is_returned = stored.is_returned;
+            member.is_rival = stored.is_rival;
+        }
+        election
+    }
 }
 
 const FILE: &str = "roles.json";

@@ -32,10 +32,10 @@ use tradewind_routing::matching::table::Route;
 use tradewind_rules::filters::cookies;
 
 use crate::routes::checks::HostCheck;
+use crate::routes::checks::exclusive::RoleSeat;
 use crate::routes::last_error::LastError;
 use crate::routes::policy::RulePolicy;
 use crate::routes::relay_routes::TlsDigests;
-use crate::routes::roles::exclusive::RoleSeat;
 use crate::routes::steering::{RuleSteering, StickyCookie};
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::names::TargetName;

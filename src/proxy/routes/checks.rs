@@ -9,6 +9,7 @@
 mod at_relays;
 mod claims;
 mod downtime;
+pub(crate) mod exclusive;
 mod host;
 mod registry;
 pub(crate) mod rounds;

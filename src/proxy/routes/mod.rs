@@ -6,6 +6,7 @@ mod asking_hosts;
 pub mod auth_sources;
 pub(crate) mod capacity;
 pub(crate) mod checks;
+pub mod elections;
 mod grpc_health;
 pub(crate) mod health_report;
 mod last_error;

@@ -1,8 +1,5 @@
 //! The roles of a rule's targets, such as a database's primary, as its health check shows them.
 
-pub mod elections;
-pub(crate) mod exclusive;
-
 use std::ops::Range;
 
 use tradewind_model::reports::roles::{RoleState, RuleRole};

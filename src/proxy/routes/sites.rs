@@ -18,12 +18,12 @@ use tradewind_routing::matching::table::reservations::Reservation;
 use tradewind_routing::matching::table::{Matched, Table};
 
 use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::elections::Elections;
 use crate::routes::policy::RulePolicy;
 use crate::routes::previous_rules::PreviousRules;
 use crate::routes::protection::{ActiveProtection, FurtherProtection};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
-use crate::routes::roles::elections::Elections;
 
 /// A snapshot of the routing table, with a cache of its rules combined with their sites.
 pub struct Routes {

@@ -10,6 +10,7 @@ mod names;
 mod pools;
 mod predecessors;
 mod readings;
+mod seats;
 mod shared_lists;
 mod targets;
 
@@ -40,12 +41,12 @@ use crate::routes::active::{
 };
 use crate::routes::auth_sources::AuthSources;
 use crate::routes::checks::{Checks, PendingChecks, TargetCheck};
+use crate::routes::elections::{Elections, Owner};
 use crate::routes::policy::RecentPolicies;
 use crate::routes::previous_rules::PreviousRulesState;
 use crate::routes::protection::{ActiveProtection, RejectedVersion};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
-use crate::routes::roles::elections::{Elections, Owner};
 use crate::routes::sites::Routes;
 use crate::upstream::endpoint::TargetKey;
 
@@ -212,7 +213,7 @@ impl RoutesState {
                         self.previous.replaced(&removed, has_requests(&removed), None);
                         self.protection.set_active(&change.id, None);
                         self.names.remove_active(&change.id);
-                        self.elections.set_route(Owner::Active(&change.id), None);
+                        self.set_election(Owner::Active(&change.id), None);
                         self.metrics.forget(&change.id);
                         if let Some(relay_routes) = &self.relay_routes {
                             relay_routes.set_active(&change.id, None, Instant::now());
@@ -254,7 +255,7 @@ impl RoutesState {
             joined.iter().filter_map(|rule| self.compile_relayed(id, version, rule)).collect();
 
         self.names.set_relayed(id, &routes, || (version, rules.to_vec()));
-        self.elections.set_route(Owner::Relayed(id), routes.last().map(Arc::as_ref));
+        self.set_election(Owner::Relayed(id), routes.last().map(Arc::as_ref));
         relay_routes.set_others(id, routes, Instant::now());
     }
 
@@ -346,7 +347,7 @@ impl RoutesState {
     fn update_indexes(&mut self, route: &Arc<ActiveRoute>) {
         self.protection.set_active(&route.id, Some(route));
         self.names.set_active(route);
-        self.elections.set_route(Owner::Active(&route.id), Some(route));
+        self.set_election(Owner::Active(&route.id), Some(route));
         if let Some(relay_routes) = &self.relay_routes {
             relay_routes.set_active(&route.id, Some(route), Instant::now());
         }

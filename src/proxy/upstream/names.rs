@@ -204,7 +204,7 @@ impl TargetName {
                     if dns::system::is_unknown_name(&error) && state.answered.is_some() {
                         self.count_unknown_answer();
                     } else if dns::system::may_be_unknown_name(&error) && state.answered.is_some() {
-                        // Such an answer makes the name a last resort, but never removes it.
+                        // Such a response makes the name a last resort, but never removes it.
                         self.unknown_answers.fetch_max(1, Relaxed);
                     }
                     return;

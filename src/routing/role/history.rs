@@ -2,28 +2,28 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tradewind_model::moment::Moment;
+use tradewind_model::words;
 
 use self::CheckResult::{Pass, Silent, Unknown};
 
-/// What a health check shows about a role. A region has the first result that any of its servers has.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[serde(rename_all = "camelCase")]
-pub enum CheckResult {
-    /// The check passes.
-    Pass,
-    /// The server states another role.
-    Other,
-    /// The check has no result yet.
-    #[default]
-    Unknown,
-    /// The server responds with an error, which a stopped database and a replica may both cause.
-    Error,
-    /// The server does not respond.
-    Silent,
+words! {
+    /// What a health check shows about a role. A region has the first result that any of its servers
+    /// has. Nodes save the strings.
+    #[derive(Default)]
+    pub enum CheckResult {
+        /// The check passes.
+        Pass = "pass",
+        /// The server states another role.
+        Other = "other",
+        /// The check has no result yet.
+        #[default]
+        Unknown = "unknown",
+        /// The server responds with an error, which a stopped database and a replica may both cause.
+        Error = "error",
+        /// The server does not respond.
+        Silent = "silent",
+    }
 }
 
 /// One probe of this node.
@@ -97,7 +97,7 @@ impl Observation {
         if self.result == other.result {
             merged.promotion = self.promotion.max(other.promotion);
         }
-        // The promotion of one server among others is no news about a member that already passed.
+        // The promotion of one server among others is not news about a member that already passed.
         merged.promotion = merged.promotion.min(Promotion::Possible);
         merged
     }

@@ -112,7 +112,7 @@ impl RuleVersion {
         self.is_site && host.is_some_and(|host| host.ends_with(".owner.invalid"))
     }
 
-    /// Whether the rule has the kinds of settings that can be unsafe by themselves.
+    /// Whether the rule has the kinds of settings that can be unsafe on their own.
     pub fn may_be_unsafe(&self) -> bool {
         self.protects || self.selects_role
     }

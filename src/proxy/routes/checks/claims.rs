@@ -13,8 +13,8 @@ use tradewind_routing::role::history::{Observation, ResultHistory, RoleProbe, Ro
 
 use super::TargetCheck;
 use super::at_relays::VERDICT_TTL;
+use super::exclusive::ExclusiveRole;
 use crate::routes::probe_failure::ProbeFailure;
-use crate::routes::roles::exclusive::ExclusiveRole;
 
 /// What the results of one check show about an exclusive role.
 #[derive(Debug, Default)]
@@ -93,7 +93,7 @@ impl TargetCheck {
         asked: Moment,
         now: Moment,
     ) {
-        // A relay of 0.7.0 says nothing about a passing target unless the rule has `exclusive`. Taking
+        // A relay of 0.7.0 sends no mark for a passing target unless the rule has `exclusive`. Taking
         // that for silence would make a role of several replicas look exclusive.
         if report == Some(RoleReport::Shows(Unknown)) && !self.health.options.is_exclusive() {
             return;
@@ -121,7 +121,7 @@ impl TargetCheck {
     }
 
     /// Asks for an early result, from a probe or from the relays.
-    pub(crate) fn hurry_role(&self) {
+    pub(super) fn hurry_role(&self) {
         self.hurry();
         if let Some(poll) = &self.claims.locked().poll {
             poll.notify_one();
@@ -129,7 +129,7 @@ impl TargetCheck {
     }
 
     /// Makes `role` review its holder after each result of this check.
-    pub(crate) fn join_role(&self, role: &Arc<ExclusiveRole>, member: u64) {
+    pub(super) fn join_role(&self, role: &Arc<ExclusiveRole>, member: u64) {
         let roles = &mut self.claims.locked().roles;
         roles.retain(|(role, _)| role.strong_count() > 0);
         roles.push((Arc::downgrade(role), member));

@@ -16,7 +16,7 @@ use tradewind_routing::pools::{PoolUsers, Pools};
 use super::shared_lists::SharedLists;
 use super::{RouteChange, RoutesState};
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic, TargetList, Upstreams};
-use crate::routes::roles::elections::Owner;
+use crate::routes::elections::Owner;
 
 /// The pools of a node, and the rules that use them.
 #[derive(Default)]

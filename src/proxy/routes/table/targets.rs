@@ -14,8 +14,8 @@ use super::RoutesState;
 use super::predecessors::PreviousTargets;
 use crate::routes::active::{KnownTarget, ResolvedName, TargetList, Upstream};
 use crate::routes::checks::HostCheck;
+use crate::routes::elections::Owner;
 use crate::routes::last_error::LastError;
-use crate::routes::roles::elections::Owner;
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
 use crate::upstream::endpoint::{Endpoint, RelayFallback, TargetKey};
 use crate::upstream::names::Replica;
@@ -74,7 +74,7 @@ impl RoutesState {
             }
         }
 
-        self.elections.assign_seats(owner, rule, &mut upstreams, &target_indexes);
+        self.assign_seats(owner, rule, &mut upstreams, &target_indexes);
 
         // Extend the levels and the sticky cookie to the replicas.
         let steering = steering.map(|steering| steering.of_replicas(&target_indexes));

@@ -426,7 +426,7 @@ fn tcp_connection_closes_when_target_is_removed_or_unhealthy() {
 }
 
 #[test]
-fn tcp_connection_closes_when_target_loses_role_but_not_when_it_is_down() {
+fn tcp_connection_stays_until_target_loses_role() {
     for is_relayed in [false, true] {
         let node = Node::start(is_relayed, |data, _| {
             data["health"] = exclusive("1h")["health"].take();

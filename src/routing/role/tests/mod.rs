@@ -175,7 +175,7 @@ fn claimant_waits_for_results_that_are_newer_than_change() {
 }
 
 #[test]
-fn first_result_of_edited_check_is_no_promotion() {
+fn first_result_of_edited_check_is_not_a_promotion() {
     let mut election = after_round(&Election::default(), [Some(Pass), Some(Other), None]);
 
     election.follow_rule(7, true);

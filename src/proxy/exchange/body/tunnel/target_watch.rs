@@ -15,8 +15,8 @@ use tradewind_model::ids::RuleId;
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, KnownTarget, Upstream};
+use crate::routes::elections::SeatWatch;
 use crate::routes::relay_routes::settings_digest;
-use crate::routes::roles::elections::SeatWatch;
 use crate::routes::sites::Routes;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ thread_local! {
 }
 
 impl TargetWatch {
-    /// Watches the target with this index. Returns `None` if nothing about it can end a tunnel.
+    /// Watches the target with this index. Returns `None` if nothing about it can close a tunnel.
     pub(crate) fn begin(
         worker: &Rc<Worker>,
         route: &ActiveRoute,
@@ -65,11 +65,15 @@ impl TargetWatch {
         WATCHED.with_borrow_mut(|watched| {
             let tunnels = watched.entry(key).or_insert_with_key(|key| {
                 let tunnels = watch::Sender::new(());
+                let seat = upstream
+                    .role
+                    .as_ref()
+                    .map(|seat| SeatWatch::new(&route.id, seat, key.replica, is_relayed));
                 tokio::task::spawn_local(run(
                     worker.clone(),
                     key.clone(),
                     target.clone(),
-                    SeatWatch::of(&route.id, upstream, is_relayed),
+                    seat,
                     tunnels.clone(),
                 ));
                 tunnels

@@ -9,12 +9,9 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
-use tradewind_model::rule::Rule;
 use tradewind_routing::role::{Election, InUse};
 
-use super::exclusive::{ExclusiveRole, RoleSeat, Server, identity};
-use crate::routes::active::{ActiveRoute, Upstream};
-use crate::routes::checks;
+use crate::routes::checks::exclusive::{ExclusiveRole, RoleSeat, Server, identity};
 
 /// Elections by the names of their owners.
 pub type SavedElections = BTreeMap<String, Election>;
@@ -75,47 +72,26 @@ impl Elections {
         &self.unsaved
     }
 
-    /// Makes the upstreams of a new list compete for the role, if their checks have an election.
-    /// `target_indexes` maps them to the targets of `rule`.
-    pub(crate) fn assign_seats(
+    /// Continues an owner's election among the servers of a new list, of which there is at least one.
+    /// `question` is a digest of their checks.
+    pub(super) fn start_role(
         &self,
         owner: Owner<'_>,
-        rule: &Rule,
-        upstreams: &mut [Upstream],
-        target_indexes: &[usize],
-    ) {
-        let with_targets = upstreams.iter_mut().zip(target_indexes);
-        let (seated, servers): (Vec<_>, Vec<_>) = with_targets
-            .filter_map(|(upstream, &index)| {
-                let server = Server::of(upstream, &rule.targets()[index])?;
-                Some((upstream, server))
-            })
-            .unzip();
-        if servers.is_empty() {
-            return;
-        }
-
+        question: u64,
+        servers: Vec<Server>,
+    ) -> Arc<ExclusiveRole> {
         let (mut election, lineage) = self.predecessor(&owner.name(), &servers);
         let is_stated = servers.iter().any(|it| it.check.health.options.is_exclusive());
-        election.follow_rule(checks::question(rule), is_stated);
-
-        let role = ExclusiveRole::start(servers, election, lineage, self.unsaved.clone());
-        for (upstream, server) in seated.into_iter().zip(&role.servers) {
-            let member = identity(&server.member);
-            upstream.role = Some(Arc::new(RoleSeat { role: role.clone(), member }));
-        }
+        election.follow_rule(question, is_stated);
+        ExclusiveRole::start(servers, election, lineage, self.unsaved.clone())
     }
 
-    /// Records the route that an owner uses from now on.
-    pub(crate) fn set_route(&self, owner: Owner<'_>, route: Option<&ActiveRoute>) {
-        let with_election = route.filter(|route| route.rule.health.has_election());
-        let seat = with_election
-            .and_then(|it| it.payload.upstreams.iter().find_map(|it| it.role.as_ref()));
-
+    /// Records the role that an owner uses from now on.
+    pub(super) fn set_role(&self, owner: Owner<'_>, role: Option<&Arc<ExclusiveRole>>) {
         let mut current = self.current.locked();
-        if let Some(seat) = seat {
+        if let Some(role) = role {
             self.restored.locked().remove(&owner.name());
-            current.insert(owner.name(), seat.role.clone());
+            current.insert(owner.name(), role.clone());
         } else if current.is_empty() || current.remove(&owner.name()).is_none() {
             return;
         }
@@ -141,16 +117,19 @@ impl Elections {
 }
 
 impl SeatWatch {
-    /// Returns `None` if the upstream takes part in no election.
-    pub(crate) fn of(rule: &RuleId, upstream: &Upstream, is_relayed: bool) -> Option<SeatWatch> {
-        let seat = upstream.role.as_ref()?;
-        Some(SeatWatch {
+    pub(crate) fn new(
+        rule: &RuleId,
+        seat: &RoleSeat,
+        replica_identity: u64,
+        is_relayed: bool,
+    ) -> SeatWatch {
+        SeatWatch {
             owner: Owner::Active(rule).name(),
             lineage: seat.role.lineage,
-            replica_identity: upstream.known.replica_identity,
+            replica_identity,
             member: seat.member,
             is_relayed,
-        })
+        }
     }
 
     /// The present election of the rule, even if it has been renamed.

@@ -8,13 +8,11 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
-use tradewind_model::rule::{Exclusivity, Target};
 use tradewind_routing::balance::hash;
 use tradewind_routing::role::history::CheckResult;
 use tradewind_routing::role::{Election, InUse};
 
-use crate::routes::active::Upstream;
-use crate::routes::checks::HostCheck;
+use super::HostCheck;
 
 // The values of an `ExclusiveRole`'s atomics that identify no member.
 const NOBODY: u64 = 0;
@@ -24,10 +22,10 @@ const PASSING: u64 = 2;
 /// The role that only one member of a list may have.
 #[derive(Debug)]
 pub(crate) struct ExclusiveRole {
-    pub(super) servers: Vec<Server>,
-    pub(super) election: Mutex<Election>,
+    pub(crate) servers: Vec<Server>,
+    pub(crate) election: Mutex<Election>,
     /// A random number that stays the same through edits and renames of the rule.
-    pub(super) lineage: u64,
+    pub(crate) lineage: u64,
     /// The identity of the member that holds the role.
     holder: AtomicU64,
     /// The identity of the member that is in use.
@@ -42,38 +40,22 @@ pub(crate) struct ExclusiveRole {
 
 /// A target or replica that takes part in an election.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(crate) struct Server {
     /// The name of its member: a URL, a URL with an address, or a region.
-    pub(super) member: String,
-    pub(super) replica_identity: u64,
-    pub(super) check: Arc<HostCheck>,
+    pub(crate) member: String,
+    pub(crate) replica_identity: u64,
+    pub(crate) check: Arc<HostCheck>,
 }
 
 /// The place of one target or replica in an election.
 #[derive(Debug)]
 pub(crate) struct RoleSeat {
-    pub(super) role: Arc<ExclusiveRole>,
+    pub(crate) role: Arc<ExclusiveRole>,
     /// The identity of its member.
-    pub(super) member: u64,
+    pub(crate) member: u64,
 }
 
 impl Server {
-    /// Returns `None` if the upstream's check has no election.
-    pub(super) fn of(upstream: &Upstream, target: &Target) -> Option<Server> {
-        let check = upstream.check.clone().filter(|it| it.health.options.has_election())?;
-        let url = &upstream.known.text;
-
-        let is_by_region = check.health.options.exclusivity == Exclusivity::Region;
-        let member = match upstream.known.endpoint.ip() {
-            _ if is_by_region && !target.region.is_empty() => {
-                format!("region {}", target.region.to_lowercase())
-            }
-            Some(address) => format!("{url} ({address})"),
-            None => url.to_string(),
-        };
-        Some(Server { member, replica_identity: upstream.known.replica_identity, check })
-    }
-
     /// The members for which this server's result counts. A name that does not resolve, as just after
     /// a restart, stands in for its known addresses, so that they keep the role and their marks.
     fn members(&self, election: &Election) -> Vec<String> {
@@ -81,7 +63,12 @@ impl Server {
             name.strip_prefix(&self.member).is_some_and(|address| address.starts_with(" ("))
         };
         let is_unresolved = self.check.endpoint.is_unresolved();
-        let known = election.members().take_while(|_| is_unresolved).filter(is_address);
+        let known = election
+            .members
+            .keys()
+            .map(String::as_str)
+            .take_while(|_| is_unresolved)
+            .filter(is_address);
 
         let addresses = Vec::from_iter(known.map(str::to_owned));
         if addresses.is_empty() { vec![self.member.clone()] } else { addresses }
@@ -90,7 +77,7 @@ impl Server {
 
 impl ExclusiveRole {
     /// Continues `election` among these servers.
-    pub(super) fn start(
+    pub(crate) fn start(
         servers: Vec<Server>,
         election: Election,
         lineage: u64,
@@ -115,7 +102,7 @@ impl ExclusiveRole {
     }
 
     /// Chooses the holder from the present results, and asks for those that are missing.
-    pub(crate) fn review(&self) {
+    pub(super) fn review(&self) {
         let mut election = self.election.locked();
         let saved = election.restarted();
 
@@ -142,16 +129,16 @@ impl ExclusiveRole {
     }
 
     /// The identity of the member that holds the role. That member may be down.
-    pub(super) fn holder(&self) -> Option<u64> {
+    pub(crate) fn holder(&self) -> Option<u64> {
         Some(self.holder.load(Relaxed)).filter(|holder| *holder != NOBODY)
     }
 
     /// Whether the member with this identity has the role by a promotion.
-    pub(crate) fn has_promoted(&self, member: u64) -> bool {
+    pub(super) fn has_promoted(&self, member: u64) -> bool {
         self.promoted.load(Relaxed) == member
     }
 
-    pub(super) fn in_use(&self) -> InUse {
+    pub(crate) fn in_use(&self) -> InUse {
         match self.used.load(Relaxed) {
             NOBODY => InUse::Nobody,
             UNDECIDED => InUse::Undecided,
@@ -184,12 +171,12 @@ impl ExclusiveRole {
 impl RoleSeat {
     /// Whether the target may get traffic, provided that it passes its check.
     #[inline]
-    pub(super) fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         [self.member, PASSING].contains(&self.role.used.load(Relaxed))
     }
 }
 
 /// The number that stands for a member's name on the request path.
-pub(super) fn identity(member: &str) -> u64 {
+pub(crate) fn identity(member: &str) -> u64 {
     hash::identity(member.as_bytes())
 }
