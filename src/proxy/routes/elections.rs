@@ -139,12 +139,16 @@ impl SeatWatch {
         current.get(&self.owner).or_else(of_lineage).cloned()
     }
 
-    /// Whether the connection's member has lost `role`. A relay that knows no holder leaves that to
-    /// the client's node.
+    /// Whether the connection's member has lost `role`. A relay that knows no holder, or has only
+    /// guessed one, leaves that to the client's node.
     pub(crate) fn has_lost(&self, role: &ExclusiveRole) -> bool {
         let server = role.servers.iter().find(|it| it.replica_identity == self.replica_identity);
         let member = server.map_or(self.member, |server| identity(&server.member));
-        role.in_use() != InUse::Passing
-            && role.holder().map_or(!self.is_relayed, |holder| holder != member)
+        let decides = if self.is_relayed {
+            role.is_stated && role.holder().is_some()
+        } else {
+            role.in_use() != InUse::Passing
+        };
+        decides && role.holder() != Some(member)
     }
 }

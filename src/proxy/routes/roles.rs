@@ -92,15 +92,19 @@ impl Upstream {
 }
 
 impl Upstreams {
-    /// The one of `replicas` that a relay uses although it knows no holder of the exclusive role. The
-    /// sending node may have seen more, so the relay follows it unless several addresses compete.
+    /// The one of `replicas` that a relay uses although its own election has chosen none of them.
+    ///
+    /// The relay follows the sending node if it knows no holder, because that node may have seen more.
+    /// It also does so if the rule lacks `exclusive`, because their guesses may differ.
     pub(crate) fn chosen_by_sender(&self, replicas: Range<usize>) -> Option<usize> {
         let mut passing = replicas.filter_map(|index| {
-            let seat = self[index].role.as_ref().filter(|seat| seat.role.holder().is_none())?;
-            self[index].check.as_ref()?.has_passed().then_some((index, seat.member))
+            let Upstream { role, check, .. } = &self[index];
+            let (seat, check) = role.as_ref().zip(check.as_ref().filter(|it| it.has_passed()))?;
+            (seat.role.holder().is_none() || !seat.role.is_stated).then_some((index, seat.member))
         });
         let (index, member) = passing.next()?;
-        passing.all(|(_, other)| other == member).then_some(index)
+        let is_guessed = self[index].role.as_ref().is_some_and(|seat| !seat.role.is_stated);
+        (is_guessed || passing.all(|(_, other)| other == member)).then_some(index)
     }
 }
 

@@ -24,6 +24,8 @@ const PASSING: u64 = 2;
 pub(crate) struct ExclusiveRole {
     pub(crate) servers: Vec<Server>,
     pub(crate) election: Mutex<Election>,
+    /// Whether the rule says that the role is exclusive, so that the node need not guess.
+    pub(crate) is_stated: bool,
     /// A random number that stays the same through edits and renames of the rule.
     pub(crate) lineage: u64,
     /// The identity of the member that holds the role.
@@ -88,6 +90,7 @@ impl ExclusiveRole {
             holder: election.holder().map_or(NOBODY, identity).into(),
             used: UNDECIDED.into(),
             promoted: NOBODY.into(),
+            is_stated: election.guess.is_none(),
             election: Mutex::new(election),
             lineage,
             changed: Notify::new(),

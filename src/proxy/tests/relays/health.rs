@@ -108,6 +108,14 @@ impl PollingNode {
     }
 }
 
+/// A rule with an exclusive role, whose targets are behind the relays of `sin`.
+fn exclusive_in_sin(interval: &str, targets: impl IntoIterator<Item = SocketAddr>) -> Rule {
+    let target = |it| json!({ "url": format!("http://{it}"), "region": "sin", "via": "region" });
+    let mut data = exclusive(interval);
+    data["targets"] = targets.into_iter().map(target).collect();
+    rule_data_from_json("one", &data).unwrap().rule
+}
+
 fn relayed(relay: &TestProxy) -> u64 {
     relay.metrics.relayed.load(Relaxed)
 }
@@ -142,10 +150,7 @@ fn node_learns_target_health_by_polling_relay() {
 #[test]
 fn node_follows_exclusive_role_through_relay() {
     let (_, servers) = replicas::servers(&[named, named]);
-    let mut data = exclusive("200ms");
-    let target = |it: &Origin| json!({ "url": format!("http://{}", it.address), "region": "sin", "via": "region" });
-    data["targets"] = servers.iter().map(target).collect();
-    let rule = rule_data_from_json("one", &data).unwrap().rule;
+    let rule = exclusive_in_sin("200ms", servers.iter().map(|it| it.address));
     let relay = relay(rule.clone(), &Arc::default());
     let node = PollingNode::start(rule, &[address(&relay)]);
     let wait_for_claims = |expected: [bool; 2]| {
@@ -178,11 +183,7 @@ fn node_follows_exclusive_role_through_relay() {
 
 #[test]
 fn relay_reports_promotion_that_happens_during_its_hot_restart() {
-    let mut data = exclusive("1h");
-    let target =
-        |_| json!({ "url": format!("http://{}", closed_port()), "region": "sin", "via": "region" });
-    data["targets"] = (0..2).map(target).collect();
-    let rule = rule_data_from_json("one", &data).unwrap().rule;
+    let rule = exclusive_in_sin("1h", [closed_port(), closed_port()]);
     let old = relay(rule.clone(), &Arc::default());
     observe(&old, &[PRIMARY, REPLICA]);
 
@@ -216,19 +217,26 @@ fn role_is_not_guessed_while_relay_reports_no_marks() {
 }
 
 #[test]
-fn relay_without_history_follows_choice_of_node() {
-    let (_, servers) = replicas::servers(&[named, named]);
-    let mut data = exclusive("1h");
-    let target = |it: &Origin| json!({ "url": format!("http://{}", it.address), "region": "sin", "via": "region" });
-    data["targets"] = servers.iter().map(target).collect();
-    let rule = rule_data_from_json("one", &data).unwrap().rule;
-    let relay = relay(rule.clone(), &Arc::default());
-    let node = first(rule, &[address(&relay)]);
+fn relay_overrules_node_only_if_it_knows_another_holder() {
+    for (exclusivity, at_relay, expected) in [
+        (Exclusivity::Target, PRIMARY, 200),
+        (Exclusivity::Target, DEAD, 503),
+        (Exclusivity::Unstated, DEAD, 200),
+    ] {
+        let (_, servers) = replicas::servers(&[named, named]);
+        let mut rule = exclusive_in_sin("1h", servers.iter().map(|it| it.address));
+        rule.health.active.as_mut().unwrap().options.exclusivity = exclusivity;
+        rule.forwarding.wait_for_target = Duration::ZERO;
+        let relay = relay(rule.clone(), &Arc::default());
+        let node = first(rule, &[address(&relay)]);
 
-    observe(&node, &[DEAD, PRIMARY]);
-    observe(&relay, &[PRIMARY, PRIMARY]);
+        observe(&node, &[DEAD, PRIMARY]);
+        observe(&relay, &[PRIMARY, at_relay]);
+        observe(&relay, &[PRIMARY, PRIMARY]);
 
-    assert_eq!(replicas::at(&node.get()), 3);
+        assert_eq!(status(&node.get()), expected, "{exclusivity:?}, {at_relay:?}");
+        assert!(servers[0].is_left_alone());
+    }
 }
 
 #[test]
