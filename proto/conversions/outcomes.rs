@@ -99,7 +99,7 @@ message!(OtherAttempts {
     latencies,
 });
 message!((String, String) as proto::CutOffRelay { 0: node, 1: region });
-message!(RuleRole { rule, state, holders = AsIs, rivals = AsIs });
+message!(RuleRole { rule, state, holders = AsIs, rivals = AsIs, down_holder = AsIs });
 message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
 message!(RuleFaultLocations as proto::RulePlaces { rule, places = SkipInvalid });
 message!(FaultLocation as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });

@@ -9,13 +9,13 @@
 
 pub mod history;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::moment::Moment;
 use tradewind_model::words;
 
 use self::history::CheckResult::{Error, Other, Pass, Silent, Unknown};
-use self::history::{CheckResult, Observation, Promotion};
+use self::history::{CheckResult, Observation};
 
 /// The state of one exclusive role. The public fields are those that a node saves and restores.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -34,6 +34,8 @@ pub struct Election {
     pub guess: Option<Guess>,
     /// When the passing members last changed, or the holder lost the role.
     changed: Moment,
+    /// The check was edited, and no member has passed it since. It may be wrong, so it demotes nobody.
+    is_check_unproven: bool,
 }
 
 /// The members that may get traffic.
@@ -85,6 +87,11 @@ impl Election {
         self.holder.as_deref()
     }
 
+    /// The holder, if it does not pass its check.
+    pub fn down_holder(&self) -> Option<&str> {
+        self.holder().filter(|holder| self.passing().all(|(name, _)| name != *holder))
+    }
+
     /// The holder, if it has been in use ever since a promotion. A relay reports this to other nodes,
     /// which may not have seen its previous result.
     pub fn promoted(&self) -> Option<&str> {
@@ -130,10 +137,36 @@ impl Election {
         // The first result of an edited check is never a promotion.
         if std::mem::replace(&mut self.question, question) != question {
             for member in self.members.values_mut() {
+                self.is_check_unproven |= member.result != Unknown;
                 member.result = if member.result == Pass { Pass } else { Unknown };
                 member.confirmed = None;
             }
         }
+    }
+
+    /// Passes the state of members on to new names, after an edit has regrouped or renamed their
+    /// servers. `renamed` has pairs of an old and a new name.
+    pub fn rename(&mut self, renamed: &BTreeSet<(String, String)>) {
+        let mut new_holder = None;
+        for (old, new) in renamed {
+            let Some(mut member) = self.members.get(old).copied() else { continue };
+            let is_split = renamed.iter().filter(|(name, _)| name == old).count() > 1;
+            if is_split {
+                (member.result, member.confirmed) = (Unknown, None);
+            }
+
+            let heir = self.members.entry(new.clone()).or_insert(member);
+            if self.holder.as_ref() == Some(old) && new_holder.is_none() {
+                *heir = member;
+                new_holder = Some(new.clone());
+                self.is_holder_used &= !is_split;
+            } else if new_holder.as_ref() != Some(new) {
+                heir.result = heir.result.min(member.result);
+                heir.is_former |= member.is_former;
+                heir.is_rival |= member.is_rival;
+            }
+        }
+        self.holder = new_holder.or(self.holder.take());
     }
 
     /// What survives a restart: the holder, the previous holders and the rivals, but no result.
@@ -209,11 +242,16 @@ impl Election {
                 promoted.push(name);
             }
             member.record(seen);
+            self.is_check_unproven &= seen.result != Pass;
+        }
+
+        let is_demoted = |member: &Member| member.result == Other && !self.is_check_unproven;
+        for member in self.members.values_mut().filter(|member| is_demoted(member)) {
+            (member.is_former, member.is_rival) = (false, false);
         }
 
         // A holder that is only down remains the holder.
-        let has_left =
-            |name: &mut String| self.members.get(name).is_none_or(|it| it.result == Other);
+        let has_left = |name: &mut String| self.members.get(name).is_none_or(is_demoted);
         if self.holder.take_if(has_left).is_some() || has_changed {
             self.changed = now;
         }
@@ -262,12 +300,15 @@ impl Election {
 
 impl Member {
     fn is_promoted_by(&self, seen: Observation) -> bool {
-        let is_new = self.confirmed.is_some_and(|last| last.answered < seen.answered);
+        let is_news =
+            self.confirmed.zip(seen.promoted).is_some_and(|(last, at)| last.answered < at);
         seen.result == Pass
             && match self.result {
-                Other => seen.promotion != Promotion::RuledOut,
-                Pass => seen.promotion == Promotion::Reported && is_new,
-                Unknown | Error | Silent => false,
+                Other => !seen.denies_promotion,
+                // One server among others tells nothing new about a member that already passes.
+                Pass => is_news && !seen.is_merged,
+                Error | Silent => is_news,
+                Unknown => false,
             }
     }
 
@@ -278,8 +319,7 @@ impl Member {
         }
 
         self.is_returned = seen.result == Pass && self.result != Error;
-        self.is_former &= seen.result != Other;
-        self.is_rival &= !matches!(seen.result, Other | Error);
+        self.is_rival &= seen.result != Error;
         self.result = seen.result;
         self.since = seen.answered;
     }

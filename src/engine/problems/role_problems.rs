@@ -60,22 +60,31 @@ fn vacancy(rule: &RuleId, reports: &[Report<'_>]) -> Finding {
 fn conflict(rule: &RuleId, reports: &[Report<'_>]) -> Finding {
     let holders = target_names(reports.iter().flat_map(|(_, role, _)| &role.holders));
     let rivals = target_names(reports.iter().flat_map(|(_, role, _)| &role.rivals));
-    let mut blocked = reports.iter().filter(|(_, role, _)| role.holders.is_empty()).peekable();
+    let blocked = reports.iter().filter(|(_, role, _)| role.holders.is_empty());
+    let down = blocked.clone().map(|(_, role, _)| &role.down_holder).filter(|it| !it.is_empty());
+    let demote = "demote or stop the server that should not have the role";
 
-    let (severity, text, advice) = if blocked.peek().is_some() {
+    let (severity, text, advice) = if down.clone().next().is_some() {
+        let text = format!(
+            "{rule}: no target is used at {}; the exclusive role is claimed by {rivals}, but its \
+             holder {} is down",
+            node_names(blocked),
+            target_names(down)
+        );
+        let advice = "restore the holder, promote a replica, or remove the holder from the rule";
+        (Severity::Error, text, advice)
+    } else if blocked.clone().next().is_some() {
         let text = format!(
             "{rule}: no target is used at {}, because it is unclear which one holds the exclusive \
              role; it is claimed by {rivals}",
             node_names(blocked)
         );
-        let advice = "demote the servers that should not have the role; if the holder is down, \
-                      restore it, promote a replica, or remove the holder from the rule";
-        (Severity::Error, text, advice)
+        (Severity::Error, text, demote)
     } else {
         let text = format!(
             "{rule}: the exclusive role is held by {holders}, but is also claimed by {rivals}"
         );
-        (Severity::Warning, text, "demote or stop the server that should not have the role")
+        (Severity::Warning, text, demote)
     };
 
     let next = NextStep::advise(advice, format!("tradewind targets --rule {rule}"));

@@ -492,6 +492,7 @@ fn lasting_role_conflict_is_an_error_only_without_holder() {
             state: RoleState::Contested,
             holders: claimants[..holders].to_vec(),
             rivals: claimants[holders..].to_vec(),
+            down_holder: if holders == 0 { "tcp://down:1".to_owned() } else { String::new() },
         };
         let outcomes = OutcomeSummary { roles: vec![role], ..OutcomeSummary::default() };
         let node = NodeId::parse("a").unwrap();
@@ -506,6 +507,7 @@ fn lasting_role_conflict_is_an_error_only_without_holder() {
         assert_eq!((early.len(), found.len()), (0, 1));
         assert_eq!(found[0].kind, ProblemKind::RoleConflict);
         assert_eq!(found[0].severity, severity);
+        assert_eq!(found[0].text().contains("its holder tcp://down:1 is down"), holders == 0);
         assert!(claimants.iter().all(|url| found[0].text().contains(url)));
     }
 }

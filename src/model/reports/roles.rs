@@ -28,6 +28,8 @@ pub struct RuleRole {
     pub holders: Vec<String>,
     /// The targets that claim an exclusive role without holding it.
     pub rivals: Vec<String>,
+    /// The target or region that holds an exclusive role although it is down. Otherwise empty.
+    pub down_holder: String,
 }
 
 impl RuleRole {

@@ -3,15 +3,18 @@
 //! Each target list has its own [`ExclusiveRole`], which begins with a copy of the rule's election.
 //! A version that fails to activate therefore does not disturb the active one.
 
+mod renames;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
-use tradewind_routing::role::{Election, InUse};
+use tradewind_routing::role::Election;
+use tradewind_routing::role::history::CheckResult;
 
-use crate::routes::checks::exclusive::{ExclusiveRole, RoleSeat, Server, identity};
+use crate::routes::checks::exclusive::{ExclusiveRole, RoleSeat, Server, ServerName, identity};
 
 /// Elections by the names of their owners.
 pub type SavedElections = BTreeMap<String, Election>;
@@ -38,8 +41,7 @@ pub(crate) enum Owner<'r> {
 pub(crate) struct SeatWatch {
     owner: String,
     lineage: u64,
-    replica_identity: u64,
-    member: u64,
+    server: ServerName,
     is_relayed: bool,
 }
 
@@ -78,9 +80,9 @@ impl Elections {
         &self,
         owner: Owner<'_>,
         question: u64,
-        servers: Vec<Server>,
+        mut servers: Vec<Server>,
     ) -> Arc<ExclusiveRole> {
-        let (mut election, lineage) = self.predecessor(&owner.name(), &servers);
+        let (mut election, lineage) = self.predecessor(&owner.name(), &mut servers);
         let is_stated = servers.iter().any(|it| it.check.health.options.is_exclusive());
         election.follow_rule(question, is_stated);
         ExclusiveRole::start(servers, election, lineage, self.unsaved.clone())
@@ -100,8 +102,15 @@ impl Elections {
 
     /// The election that a new list continues, and its lineage. A rule that has none yet, such as a
     /// renamed one, copies that of another rule which has all of its checks.
-    fn predecessor(&self, owner: &str, servers: &[Server]) -> (Election, u64) {
+    fn predecessor(&self, owner: &str, servers: &mut [Server]) -> (Election, u64) {
         let copy = |role: &Arc<ExclusiveRole>| (role.election.locked().clone(), role.lineage);
+        let own = self.current.locked().get(owner).cloned();
+        if let Some(own) = own {
+            let (mut election, lineage) = copy(&own);
+            renames::carry_over(&mut election, &own.servers, servers);
+            return (election, lineage);
+        }
+
         let restored = || Some((self.restored.locked().get(owner)?.clone(), rand::random()));
         let has_all_checks = |role: &&Arc<ExclusiveRole>| {
             let has =
@@ -109,8 +118,7 @@ impl Elections {
             servers.iter().all(has)
         };
 
-        let own = self.current.locked().get(owner).map(copy);
-        own.or_else(restored)
+        restored()
             .or_else(|| servers[0].check.roles().iter().rfind(has_all_checks).map(copy))
             .unwrap_or_else(|| (Election::default(), rand::random()))
     }
@@ -122,14 +130,11 @@ impl SeatWatch {
         seat: &RoleSeat,
         replica_identity: u64,
         is_relayed: bool,
-    ) -> SeatWatch {
-        SeatWatch {
-            owner: Owner::Active(rule).name(),
-            lineage: seat.role.lineage,
-            replica_identity,
-            member: seat.member,
-            is_relayed,
-        }
+    ) -> Option<SeatWatch> {
+        let mut names = seat.role.servers.iter().map(|server| &server.name);
+        let server = names.find(|name| name.replica_identity == replica_identity)?.clone();
+        let owner = Owner::Active(rule).name();
+        Some(SeatWatch { owner, lineage: seat.role.lineage, server, is_relayed })
     }
 
     /// The present election of the rule, even if it has been renamed.
@@ -139,16 +144,22 @@ impl SeatWatch {
         current.get(&self.owner).or_else(of_lineage).cloned()
     }
 
-    /// Whether the connection's member has lost `role`. A relay that knows no holder, or has only
-    /// guessed one, leaves that to the client's node.
+    /// Whether another member has taken `role`, or the connection's server has given it up.
+    ///
+    /// A guessed role closes nothing, because it may be one of replicas. A relay that knows no holder
+    /// leaves the decision to the client's node.
     pub(crate) fn has_lost(&self, role: &ExclusiveRole) -> bool {
-        let server = role.servers.iter().find(|it| it.replica_identity == self.replica_identity);
-        let member = server.map_or(self.member, |server| identity(&server.member));
-        let decides = if self.is_relayed {
-            role.is_stated && role.holder().is_some()
-        } else {
-            role.in_use() != InUse::Passing
+        let now = self.server.matching(role.servers.iter().map(|server| &server.name));
+        let member = &now.first().copied().unwrap_or(&self.server).member;
+        let has_given_up = || {
+            let election = role.election.locked();
+            election.members.get(member).is_some_and(|it| it.result == CheckResult::Other)
         };
-        decides && role.holder() != Some(member)
+
+        role.is_stated
+            && match role.holder() {
+                Some(holder) => holder != identity(member),
+                None => !self.is_relayed && has_given_up(),
+            }
     }
 }

@@ -73,9 +73,7 @@ impl HealthReport {
         reports: impl Iterator<Item = &'r HealthReport>,
         id: u64,
     ) -> Option<RoleReport> {
-        reports
-            .map(|report| report.role(id))
-            .min_by_key(|it| (*it == RoleReport::Shows(Unknown), *it))
+        reports.map(|report| report.role(id)).min_by_key(|it| it.rank())
     }
 
     /// Encodes the report as eight bytes for each id, in network byte order.
@@ -138,7 +136,7 @@ impl FailingChecks {
             ids.extend((failing.len() >= replicas[0].endpoint.replica_count()).then_some(id));
 
             ids.extend(replicas.iter().any(|it| it.is_busy()).then(|| Mark::Busy.of(id)));
-            let best = replicas.iter().min_by_key(|it| it.role_report());
+            let best = replicas.iter().min_by_key(|it| it.role_report().rank());
             ids.extend(best.iter().flat_map(|it| Mark::of_role(it)).map(|mark| mark.of(id)));
         }
         HealthReport(ids)

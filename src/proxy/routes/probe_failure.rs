@@ -29,7 +29,7 @@ impl ProbeFailure {
     /// because the check of a stopped database responds with the same 503 as that of a replica.
     pub(crate) fn for_election(self) -> RoleProbe {
         RoleProbe::Shows(match self {
-            ProbeFailure::Status(status) if matches!(status.as_u16(), 401 | 500..) => {
+            ProbeFailure::Status(status) if matches!(status.as_u16(), 401 | 408 | 429 | 500..) => {
                 CheckResult::Error
             }
             ProbeFailure::NotServing | ProbeFailure::Unauthorized => CheckResult::Error,

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use tradewind_model::lock::Locked;
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_routing::role::InUse;
 use tradewind_routing::role::history::CheckResult;
@@ -76,10 +77,12 @@ impl Upstream {
         self.role.as_ref().map(|seat| seat.role.in_use())
     }
 
-    /// Whether the target passes the check of an exclusive role, but is not used.
+    /// Whether the target passes the check of an exclusive role, but is not used. A guessed role has no
+    /// rivals, because they may be healthy replicas.
     fn is_rival(&self) -> bool {
         let passes = |it: &HostCheck| !it.is_down() && it.role_result().result == CheckResult::Pass;
-        self.lacks_exclusive_role() && self.check.as_deref().is_some_and(passes)
+        self.role.as_ref().is_some_and(|seat| seat.role.is_stated && !seat.is_used())
+            && self.check.as_deref().is_some_and(passes)
     }
 
     /// The target's URL, followed by the replica's address if the name has several.
@@ -99,7 +102,8 @@ impl Upstreams {
     pub(crate) fn chosen_by_sender(&self, replicas: Range<usize>) -> Option<usize> {
         let mut passing = replicas.filter_map(|index| {
             let Upstream { role, check, .. } = &self[index];
-            let (seat, check) = role.as_ref().zip(check.as_ref().filter(|it| it.has_passed()))?;
+            let seat =
+                role.as_ref().filter(|_| check.as_ref().is_some_and(|it| it.has_passed()))?;
             (seat.role.holder().is_none() || !seat.role.is_stated).then_some((index, seat.member))
         });
         let (index, member) = passing.next()?;
@@ -144,5 +148,10 @@ pub fn role_of_rule(route: &ActiveRoute) -> Option<RuleRole> {
         _ if !is_served() && upstreams.iter().any(Upstream::has_other_role) => RoleState::Vacant,
         _ => return None,
     };
-    Some(RuleRole { rule: route.id.clone(), state, holders, rivals })
+
+    let seat = upstreams.iter().find_map(|upstream| upstream.role.as_ref());
+    let down_holder =
+        seat.and_then(|it| it.role.election.locked().down_holder().map(str::to_owned));
+    let down_holder = down_holder.unwrap_or_default();
+    Some(RuleRole { rule: route.id.clone(), state, holders, rivals, down_holder })
 }

@@ -1,11 +1,12 @@
 //! Turns the probes of one server, or the reports of its relays, into the results of an election.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 use tradewind_model::words;
 
-use self::CheckResult::{Pass, Silent, Unknown};
+use self::CheckResult::{Error, Other, Pass, Silent, Unknown};
 
 words! {
     /// What a health check shows about a role. A region has the first result that any of its servers
@@ -14,8 +15,6 @@ words! {
     pub enum CheckResult {
         /// The check passes.
         Pass = "pass",
-        /// The server states another role.
-        Other = "other",
         /// The check has no result yet.
         #[default]
         Unknown = "unknown",
@@ -23,6 +22,9 @@ words! {
         Error = "error",
         /// The server does not respond.
         Silent = "silent",
+        /// The server states another role. This comes last, because one server of a region may always
+        /// do so, and must not speak for the others while their database is down.
+        Other = "other",
     }
 }
 
@@ -37,8 +39,8 @@ pub enum RoleProbe {
     Busy,
 }
 
-/// What a relay knows about a server. Among several relays, the least report counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// What a relay knows about a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleReport {
     /// The server passes, and has taken the role by a promotion.
     Promoted,
@@ -56,19 +58,12 @@ pub struct Observation {
     pub(super) answered: Moment,
     /// How much older than `asked` the probe behind a relay's report can be.
     pub(super) lag: Duration,
-    pub(super) promotion: Promotion,
-}
-
-/// Whether a pass is a promotion. A node misses results between two reports, so it relies on the
-/// relay.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Promotion {
-    RuledOut,
-    /// It is one if the previous result was another role.
-    #[default]
-    Possible,
-    /// The relay has seen one since its last report.
-    Reported,
+    /// When this node saw the server being promoted, if it has passed ever since.
+    pub(super) promoted: Option<Moment>,
+    /// A relay reports a pass without a promotion. This node may have missed results in between.
+    pub(super) denies_promotion: bool,
+    /// Whether several servers have contributed.
+    pub(super) is_merged: bool,
 }
 
 /// The present result of one server, and what is needed to follow it.
@@ -83,23 +78,32 @@ pub struct ResultHistory {
     is_promoted: bool,
 }
 
+impl RoleReport {
+    /// Among the reports of several relays or addresses, the one with the lowest rank counts.
+    pub fn rank(self) -> u8 {
+        match self {
+            RoleReport::Promoted => 0,
+            RoleReport::Shows(Pass) => 1,
+            RoleReport::Shows(Other) => 2,
+            RoleReport::Shows(Error) => 3,
+            RoleReport::Shows(Silent) => 4,
+            RoleReport::Shows(Unknown) => 5,
+        }
+    }
+}
+
 impl Observation {
     /// The result of a member with the servers of both observations.
     pub(super) fn merge(self, other: Observation) -> Observation {
-        let rank = |it: &Observation| (it.result, std::cmp::Reverse(it.asked));
-        let mut merged = std::cmp::min_by_key(self, other, rank);
-        merged.answered = self.answered.max(other.answered);
-
-        if merged.result > Unknown {
-            // Any of the servers may have recovered since its probe.
-            merged.asked = self.asked.min(other.asked);
+        let best = std::cmp::min_by_key(self, other, |it| (it.result, Reverse(it.asked)));
+        Observation {
+            // Unless one passes, any of the servers may have begun to since its probe.
+            asked: if best.result == Pass { best.asked } else { self.asked.min(other.asked) },
+            answered: self.answered.max(other.answered),
+            promoted: self.promoted.max(other.promoted),
+            is_merged: true,
+            ..best
         }
-        if self.result == other.result {
-            merged.promotion = self.promotion.max(other.promotion);
-        }
-        // The promotion of one server among others is not news about a member that already passed.
-        merged.promotion = merged.promotion.min(Promotion::Possible);
-        merged
     }
 }
 
@@ -137,7 +141,8 @@ impl ResultHistory {
         };
 
         if is_confirmed {
-            self.last = Observation { result, asked, answered, ..Observation::default() };
+            let promoted = self.promoted(result, before == Other, answered);
+            self.last = Observation { result, asked, answered, promoted, ..Observation::default() };
         }
     }
 
@@ -150,17 +155,31 @@ impl ResultHistory {
         asked: Moment,
         answered: Moment,
     ) {
-        // A promotion is news only if this node saw the state before it. Otherwise a later one may
-        // have replaced it.
-        let is_news = !self.is_promoted && self.last.result == Pass;
-        let (result, promotion) = match report {
+        let result = match report {
             RoleReport::Shows(Unknown) => return,
-            RoleReport::Shows(result) => (result, Promotion::RuledOut),
-            RoleReport::Promoted if is_news => (Pass, Promotion::Reported),
-            RoleReport::Promoted => (Pass, Promotion::Possible),
+            RoleReport::Shows(result) => result,
+            RoleReport::Promoted => Pass,
         };
 
-        self.is_promoted = result == Pass && (self.is_promoted || report == RoleReport::Promoted);
-        self.last = Observation { result, asked, answered, lag, promotion };
+        // A promotion is news only if this node saw the state before it. Otherwise a later one may
+        // have replaced it.
+        let is_promoted = report == RoleReport::Promoted;
+        let is_news = is_promoted && !self.is_promoted && matches!(self.last.result, Pass | Other);
+        self.is_promoted = result == Pass && (self.is_promoted || is_promoted);
+
+        self.last = Observation {
+            result,
+            asked,
+            answered,
+            lag,
+            promoted: self.promoted(result, is_news, answered),
+            denies_promotion: !is_promoted,
+            is_merged: false,
+        };
+    }
+
+    /// The value of `Observation::promoted` after a result.
+    fn promoted(&self, result: CheckResult, is_promotion: bool, now: Moment) -> Option<Moment> {
+        is_promotion.then_some(now).or(self.last.promoted).filter(|_| result == Pass)
     }
 }

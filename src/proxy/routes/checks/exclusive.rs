@@ -2,6 +2,7 @@
 //!
 //! The prober reviews the election after each result, so a request only reads the outcome.
 
+use std::net::IpAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -43,10 +44,21 @@ pub(crate) struct ExclusiveRole {
 /// A target or replica that takes part in an election.
 #[derive(Debug)]
 pub(crate) struct Server {
+    pub(crate) name: ServerName,
+    pub(crate) check: Arc<HostCheck>,
+    /// For a host name without addresses, the earlier servers that it may resolve to.
+    pub(crate) stands_in_for: Vec<ServerName>,
+}
+
+/// What identifies a server across versions of a rule.
+#[derive(Clone, Debug)]
+pub(crate) struct ServerName {
     /// The name of its member: a URL, a URL with an address, or a region.
     pub(crate) member: String,
     pub(crate) replica_identity: u64,
-    pub(crate) check: Arc<HostCheck>,
+    pub(crate) host: String,
+    pub(crate) ip: Option<IpAddr>,
+    pub(crate) port: u16,
 }
 
 /// The place of one target or replica in an election.
@@ -61,19 +73,31 @@ impl Server {
     /// The members for which this server's result counts. A name that does not resolve, as just after
     /// a restart, stands in for its known addresses, so that they keep the role and their marks.
     fn members(&self, election: &Election) -> Vec<String> {
-        let is_address = |name: &&str| {
-            name.strip_prefix(&self.member).is_some_and(|address| address.starts_with(" ("))
-        };
-        let is_unresolved = self.check.endpoint.is_unresolved();
-        let known = election
-            .members
-            .keys()
-            .map(String::as_str)
-            .take_while(|_| is_unresolved)
-            .filter(is_address);
+        let own = &self.name.member;
+        let mut members = Vec::from_iter(self.stands_in_for.iter().map(|it| it.member.clone()));
+        if self.check.endpoint.is_unresolved() {
+            let prefix = format!("{own} (");
+            members.extend(election.members.keys().filter(|it| it.starts_with(&prefix)).cloned());
+        }
 
-        let addresses = Vec::from_iter(known.map(str::to_owned));
-        if addresses.is_empty() { vec![self.member.clone()] } else { addresses }
+        if members.is_empty() { vec![own.clone()] } else { members }
+    }
+}
+
+impl ServerName {
+    /// Those of `names` that have the same target, or else those that mean the same socket.
+    pub(crate) fn matching<'n>(
+        &self,
+        names: impl Iterator<Item = &'n ServerName>,
+    ) -> Vec<&'n ServerName> {
+        let has_same_socket = |other: &&ServerName| {
+            let has_same_ip = self.ip.zip(other.ip).map(|(one, other)| one == other);
+            self.port == other.port && has_same_ip.unwrap_or_else(|| self.host == other.host)
+        };
+        let (same, alike): (Vec<_>, Vec<_>) = names
+            .filter(has_same_socket)
+            .partition(|it| it.replica_identity == self.replica_identity);
+        if same.is_empty() { alike } else { same }
     }
 }
 
@@ -98,7 +122,7 @@ impl ExclusiveRole {
         });
 
         for server in &role.servers {
-            server.check.join_role(&role, identity(&server.member));
+            server.check.join_role(&role, identity(&server.name.member));
         }
         role.review();
         role

@@ -6,7 +6,7 @@ use tradewind_model::rule::{Exclusivity, Rule, Target};
 
 use super::RoutesState;
 use crate::routes::active::{ActiveRoute, Upstream};
-use crate::routes::checks::exclusive::{RoleSeat, Server, identity};
+use crate::routes::checks::exclusive::{RoleSeat, Server, ServerName, identity};
 use crate::routes::checks::question;
 use crate::routes::elections::Owner;
 
@@ -32,7 +32,7 @@ impl RoutesState {
 
         let role = self.elections.start_role(owner, question(rule), servers);
         for (upstream, server) in seated.into_iter().zip(&role.servers) {
-            let member = identity(&server.member);
+            let member = identity(&server.name.member);
             upstream.role = Some(Arc::new(RoleSeat { role: role.clone(), member }));
         }
     }
@@ -59,5 +59,14 @@ fn server_of(upstream: &Upstream, target: &Target) -> Option<Server> {
         Some(address) => format!("{url} ({address})"),
         None => url.to_string(),
     };
-    Some(Server { member, replica_identity: upstream.known.replica_identity, check })
+
+    let endpoint = &upstream.known.endpoint;
+    let name = ServerName {
+        member,
+        replica_identity: upstream.known.replica_identity,
+        host: endpoint.address.host().to_owned(),
+        ip: endpoint.ip().or_else(|| endpoint.address.literal()),
+        port: endpoint.address.port,
+    };
+    Some(Server { name, check, stands_in_for: Vec::new() })
 }

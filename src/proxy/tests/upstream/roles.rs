@@ -176,6 +176,39 @@ fn holder_survives_edited_check_and_rename() {
 }
 
 #[test]
+fn rival_stays_out_when_edit_renames_members() {
+    let (port, _servers) = servers(&[named, named]);
+    let with_addresses = |regions: [&str; 2], by: Option<&str>| {
+        let target = |(last, region)| json!({ "url": format!("http://127.0.0.{last}:{port}"), "region": region });
+        let mut data = exclusive("1h");
+        data["targets"] = (2..).zip(regions).map(target).collect();
+        if let Some(by) = by {
+            data["health"]["active"]["exclusiveBy"] = json!(by);
+        }
+        rule(&data)
+    };
+    let mut proxy = TestProxy::start(with_addresses(["a", "b"], None));
+    observe(&proxy, &[DEAD, PRIMARY]);
+    observe(&proxy, &[PRIMARY, PRIMARY]);
+
+    for (regions, by, holder) in [
+        (["a", "b"], Some("region"), "region b".to_owned()),
+        (["c", "d"], Some("region"), "region d".to_owned()),
+        (["c", "d"], None, format!("http://127.0.0.3:{port}")),
+    ] {
+        proxy.put("one", with_addresses(regions, by));
+        observe(&proxy, &[PRIMARY, DEAD]);
+        assert_eq!(role(&proxy).down_holder, holder);
+    }
+
+    proxy.put("one", replicas::rule(port, json!({}), exclusive("1h")));
+    resolve(&mut proxy, &[2, 3]);
+    observe(&proxy, &[PRIMARY, DEAD]);
+    observe(&proxy, &[PRIMARY, PRIMARY]);
+    assert_eq!(at(&proxy.get()), 3);
+}
+
+#[test]
 fn saved_holder_outlasts_first_lookup_of_its_name() {
     let (port, _servers) = servers(&[named, named]);
     let database = replicas::rule(port, json!({}), exclusive("1h"));
@@ -209,7 +242,7 @@ fn stored_rule_without_exclusive_is_shared_only_if_several_pass_at_first() {
 
         observe(&proxy, &first);
         observe(&proxy, &[PRIMARY, PRIMARY]);
-        assert_eq!(used(), expected);
+        assert_eq!((&used()[..], role(&proxy).state), (expected, RoleState::Held));
 
         observe(&proxy, &[PRIMARY, DEAD]);
         assert_eq!(used(), [2]);

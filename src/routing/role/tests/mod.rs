@@ -157,6 +157,43 @@ fn deployment_in_primary_region_does_not_interrupt_writes() {
 }
 
 #[test]
+fn region_is_promoted_only_if_one_of_its_servers_is() {
+    let mut election = Election::default();
+    let mut histories = [ResultHistory::default(); 3];
+
+    // The second server of fra always states another role.
+    for (step, (results, expected)) in (1..).zip([
+        ([Pass, Other, Other], "fra"),
+        ([Error, Other, Pass], "sin"),
+        ([Pass, Other, Pass], "sin"),
+        ([Other, Silent, Pass], "sin"),
+        ([Pass, Silent, Pass], "fra"),
+    ]) {
+        let now = Moment::from_nanos(step);
+        for (history, result) in histories.iter_mut().zip(results) {
+            history.record_probe(RoleProbe::Shows(result), 1, now, now);
+        }
+        election
+            .review(["fra", "fra", "sin"].into_iter().zip(histories.map(|it| it.observation())));
+
+        assert_eq!(used(&election), expected, "{results:?}");
+    }
+}
+
+#[test]
+fn edited_check_that_nobody_passes_demotes_nobody() {
+    let both = [Some(Pass), Some(Pass), None];
+    let mut election = after_round(&Election::default(), [Some(Silent), Some(Pass), None]);
+    election = after_round(&election, both);
+
+    election.follow_rule(7, true);
+    election = after_round(&election, [Some(Other), Some(Other), None]);
+    election.follow_rule(0, true);
+
+    assert_eq!(used(&after_round(&election, both)), "B");
+}
+
+#[test]
 fn claimant_waits_for_results_that_are_newer_than_change() {
     let mut election = after_round(&Election::default(), [Some(Pass), Some(Error), Some(Error)]);
     let mut review = |seen: [Observation; 3]| {

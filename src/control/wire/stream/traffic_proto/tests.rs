@@ -233,6 +233,7 @@ fn full_outcomes() -> OutcomeSummary {
             state: RoleState::Contested,
             holders: vec!["tcp://db:5432 (10.0.0.1)".to_owned()],
             rivals: vec!["tcp://db:5432 (10.0.0.2)".to_owned()],
+            down_holder: "region fra".to_owned(),
         }],
         rule_needing_zone: RuleId::parse("shop"),
         tunnels: vec![Tunnels {

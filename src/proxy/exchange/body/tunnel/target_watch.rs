@@ -68,7 +68,7 @@ impl TargetWatch {
                 let seat = upstream
                     .role
                     .as_ref()
-                    .map(|seat| SeatWatch::new(&route.id, seat, key.replica, is_relayed));
+                    .and_then(|seat| SeatWatch::new(&route.id, seat, key.replica, is_relayed));
                 tokio::task::spawn_local(run(
                     worker.clone(),
                     key.clone(),
