@@ -34,7 +34,7 @@ pub struct Election {
     pub guess: Option<Guess>,
     /// When the passing members last changed, or the holder lost the role.
     changed: Moment,
-    /// The check was edited, and no member has passed it since. It may be wrong, so it demotes nobody.
+    /// The check was edited, and no member has passed it since. It may be wrong, so it demotes no member.
     is_check_unproven: bool,
 }
 

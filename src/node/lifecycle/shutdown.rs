@@ -159,7 +159,7 @@ impl HandedOver<'_> {
 
             self.disk.take_back();
             self.levels.reopen();
-            self.server.roles_file.take_back();
+            self.server.roles_file.reopen();
         }
     }
 
@@ -171,7 +171,7 @@ impl HandedOver<'_> {
         }
 
         let NewProcess { stream, serves_http3, .. } = new;
-        tokio::join!(self.levels.close(), self.server.roles_file.hand_over());
+        tokio::join!(self.levels.close(), self.server.roles_file.close_for_hot_restart());
         // If the disk hangs, the successor finds the directory in use and gives up.
         let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;
 

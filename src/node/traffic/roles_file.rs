@@ -73,13 +73,13 @@ impl RolesFile {
     }
 
     /// Saves the whole elections for the next process, and stops writing the file.
-    pub(crate) async fn hand_over(&self) {
+    pub(crate) async fn close_for_hot_restart(&self) {
         // A disk that hangs must not hold up a hot restart.
         let _ = tokio::time::timeout(WRITE_TIMEOUT, self.save(true)).await;
     }
 
     /// Resumes saving after a hot restart has failed.
-    pub(crate) fn take_back(&self) {
+    pub(crate) fn reopen(&self) {
         let is_handed_over = self.is_handed_over.clone();
         let elections = self.elections.clone();
         tokio::spawn(async move {
@@ -189,7 +189,7 @@ mod tests {
         let (id, rule) = (rule.id, Some(Arc::new(rule.rule)));
         routes.apply(vec![RouteChange { id, version: None, rule, created: WallTime(0) }]);
 
-        roles.hand_over().await;
+        roles.close_for_hot_restart().await;
         roles.save(false).await;
         serde_json::from_slice(&std::fs::read(data.path().join(FILE)).unwrap()).unwrap()
     }

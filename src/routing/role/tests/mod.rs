@@ -181,7 +181,7 @@ fn region_is_promoted_only_if_one_of_its_servers_is() {
 }
 
 #[test]
-fn edited_check_that_nobody_passes_demotes_nobody() {
+fn mistyped_check_does_not_demote_holder() {
     let both = [Some(Pass), Some(Pass), None];
     let mut election = after_round(&Election::default(), [Some(Silent), Some(Pass), None]);
     election = after_round(&election, both);
