@@ -5102,6 +5102,9 @@ components:
     RuleHealth:
       additionalProperties: false
       description: How the health of targets is determined.
+      if:
+        required:
+        - standby
       properties:
         active:
           allOf:
@@ -5121,6 +5124,9 @@ components:
           description: >-
             The health check to use instead of `active` for targets with a `priority` above
             0.
+      then:
+        required:
+        - active
       type: object
     RuleInternal:
       additionalProperties: false

@@ -43,6 +43,9 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         "PathMatch" | "RateLimitKey" | "HashKey" | "TargetTls" | "DispatchKey" => {
             one_of(&message.keys())
         }
+        "Health" => {
+            json!({ "if": { "required": ["standby"] }, "then": { "required": ["active"] } })
+        }
         "ActiveHealth" => one_of(&["path", "grpc", "tcp"]),
         "Jwt" => one_of(&["keysUrl", "keysFile"]),
         "TextMatch" => with_one_of("name", &["exact", "contains", "regex", "present"]),
