@@ -1,6 +1,6 @@
 //! Keeps the election of each rule through edits, renames and restarts.
 //!
-//! Each target list has its own [`ExclusiveRole`], which begins with a copy of the rule's election.
+//! Each target list has its own `ExclusiveRole`, which begins with a copy of the rule's election.
 //! A version that fails to activate therefore does not disturb the active one.
 
 mod renames;

@@ -228,13 +228,7 @@ fn full_outcomes() -> OutcomeSummary {
         target_errors: vec![("https://app:443".to_owned(), TargetError::Certificate)],
         connections: full_connections(),
         fallbacks: vec!["http://web".to_owned()],
-        roles: vec![RuleRole {
-            rule: RuleId::parse("writes").unwrap(),
-            state: RoleState::Contested,
-            holders: vec!["tcp://db:5432 (10.0.0.1)".to_owned()],
-            rivals: vec!["tcp://db:5432 (10.0.0.2)".to_owned()],
-            down_holder: "region fra".to_owned(),
-        }],
+        roles: vec![full_role()],
         rule_needing_zone: RuleId::parse("shop"),
         tunnels: vec![Tunnels {
             rule: samples::id("db"),
@@ -264,6 +258,16 @@ fn full_outcomes() -> OutcomeSummary {
             misses: 7,
             dropped: Some("cart".to_owned()),
         }],
+    }
+}
+
+fn full_role() -> RuleRole {
+    RuleRole {
+        rule: RuleId::parse("writes").unwrap(),
+        state: RoleState::Contested,
+        holders: vec!["tcp://db:5432 (10.0.0.1)".to_owned()],
+        rivals: vec!["tcp://db:5432 (10.0.0.2)".to_owned()],
+        down_holder: "region fra".to_owned(),
     }
 }
 
