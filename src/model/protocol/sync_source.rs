@@ -112,6 +112,12 @@ impl Marker {
         RuleId::parse(&format!("{prefix}{}", self.as_str()))
     }
 
+    /// The ids that this marker would have under each prefix of `rule`.
+    pub fn ids_above(self, rule: &RuleId) -> impl Iterator<Item = RuleId> {
+        let rule = rule.as_str();
+        rule.char_indices().filter_map(move |(end, _)| self.id(&rule[..end]))
+    }
+
     /// Extracts the prefix from a rule id. Returns `None` if the id is not that of this marker.
     pub fn prefix(self, id: &RuleId) -> Option<&str> {
         id.as_str().strip_suffix(self.as_str())

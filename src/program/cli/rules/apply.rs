@@ -163,7 +163,12 @@ async fn apply_at(
     rules: &[ParsedRule],
     arguments: &ApplyArguments,
 ) -> Result<(), CommandFailure> {
-    let held = HeldRules::of_node(node).await?;
+    // Only sites and groups are compared with all rules, which takes long in a large fleet.
+    let held = if has_sites(rules) || rules.iter().any(has_groups) {
+        HeldRules::of_node(node).await?
+    } else {
+        HeldRules::concerning(node, rules).await?
+    };
     let expected = other_writers::check(rules, &held)?;
 
     // Build the request. Nodes of every release treat the current `version` as a precondition.

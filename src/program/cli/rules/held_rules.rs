@@ -7,7 +7,9 @@ use serde_json::Value;
 use tradewind_control::wire::rules::maintenance;
 use tradewind_control::wire::rules::safety::write_check::{ExistingRules, Hosts, Sort};
 use tradewind_model::ids::RuleId;
+use tradewind_model::limits::PULL_RULES;
 use tradewind_model::moment::WallTime;
+use tradewind_model::protocol::sync_source::Marker;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 use tradewind_rules::wire::secrets::{hide_json, is_hidden};
@@ -75,7 +77,28 @@ impl HeldRules {
     }
 
     pub(crate) async fn of_node(node: &Http) -> Result<HeldRules, CommandFailure> {
-        let response = node.get("/v1/configuration").await?;
+        HeldRules::fetch(node, "").await
+    }
+
+    /// Fetches the node's versions of `rules`, and the markers of any `sync` that owns them. The result
+    /// may have further rules.
+    pub(super) async fn concerning(
+        node: &Http,
+        rules: &[ParsedRule],
+    ) -> Result<HeldRules, CommandFailure> {
+        let with_markers =
+            |id: &RuleId| Vec::from_iter(Marker::Owner.ids_above(id).chain([id.clone()]));
+        let ids = BTreeSet::from_iter(rules.iter().flat_map(|rule| with_markers(&rule.id)));
+        if ids.len() > PULL_RULES {
+            return HeldRules::of_node(node).await;
+        }
+
+        let parameters = Vec::from_iter(ids.iter().map(|id| format!("rule={id}")));
+        HeldRules::fetch(node, &format!("?{}", parameters.join("&"))).await
+    }
+
+    async fn fetch(node: &Http, query: &str) -> Result<HeldRules, CommandFailure> {
+        let response = node.get(&format!("/v1/configuration{query}")).await?;
 
         let mut held = HeldRules::default();
         for (id, entry) in response.as_object().into_iter().flatten() {

@@ -121,10 +121,8 @@ fn as_warnings<'h, T>(
 
 /// Whether a `sync` process owns a rule. `data_of` looks up a rule.
 pub fn is_synced(id: &RuleId, data_of: impl Fn(&RuleId) -> Option<Bytes>) -> bool {
-    let id = id.as_str();
-    let prefixes = id.char_indices().map(|(end, _)| &id[..end]);
     let is_marker = |id| data_of(&id).is_some_and(|data| RuleVersion::oldest(&data).is_marker());
-    prefixes.filter_map(|prefix| Marker::Owner.id(prefix)).any(is_marker)
+    Marker::Owner.ids_above(id).any(is_marker)
 }
 
 /// Compares a written rule with the existing one. Returns `None` if no check reads the difference.
