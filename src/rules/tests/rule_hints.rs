@@ -321,10 +321,8 @@ fn every_field_example_is_valid() {
         // It may not go with the rest of an arbitrary rule.
         let is_wrong = |it: &&Problem| {
             it.pointer.starts_with(pointer)
-                && !matches!(
-                    it.code,
-                    ProblemCode::Conflict | ProblemCode::Duplicate | ProblemCode::Unsafe
-                )
+                && !matches!(it.code, ProblemCode::Conflict | ProblemCode::Duplicate)
+                && !(key == "selectsRole" && it.code == ProblemCode::Unsafe)
         };
         assert_eq!(found.iter().find(is_wrong), None, "{pointer}");
     });
