@@ -112,7 +112,7 @@ impl Marker {
         RuleId::parse(&format!("{prefix}{}", self.as_str()))
     }
 
-    /// The ids that this marker would have under each prefix of `rule`.
+    /// The ids that this marker would have under each prefix that is shorter than `rule`.
     pub fn ids_above(self, rule: &RuleId) -> impl Iterator<Item = RuleId> {
         let rule = rule.as_str();
         rule.char_indices().filter_map(move |(end, _)| self.id(&rule[..end]))

@@ -86,8 +86,11 @@ impl HeldRules {
         node: &Http,
         rules: &[ParsedRule],
     ) -> Result<HeldRules, CommandFailure> {
-        let with_markers =
-            |id: &RuleId| Vec::from_iter(Marker::Owner.ids_above(id).chain([id.clone()]));
+        let with_markers = |id: &RuleId| {
+            // `sync` also owns a rule whose id equals its prefix.
+            let markers = Marker::Owner.ids_above(id).chain(Marker::Owner.id(id.as_str()));
+            Vec::from_iter(markers.chain([id.clone()]))
+        };
         let ids = BTreeSet::from_iter(rules.iter().flat_map(|rule| with_markers(&rule.id)));
         if ids.len() > PULL_RULES {
             return HeldRules::of_node(node).await;
