@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{DEADLINE, Fleet, http, ok, run};
+use crate::harness::{DEADLINE, Fleet, eventually, http, ok, run};
 
 #[test]
 fn stale_copy_is_refused_in_every_format() {
@@ -92,11 +92,15 @@ fn copy_made_during_rollout_does_not_end_it() {
     let server = Server::orchestrator(&fleet);
     server.ok(&["apply", "--wait", &server.file(&rule("shop", "first"))]);
     server.ok(&["apply", &server.file(&rule("shop", "colleague")), "--rollout"]);
-    let edited = server.file(&server.ok(&["get", "shop"]).replace("first", "mine"));
 
-    let (code, said) = server.run(&["apply", &edited]);
+    // Each step of the rollout is a new version, so a copy can already be stale when it is applied.
+    eventually(DEADLINE, "a current copy is refused", || {
+        let edited = server.file(&server.ok(&["get", "shop"]).replace("first", "mine"));
+        let (code, said) = server.run(&["apply", &edited]);
 
-    assert!(code == 1 && said.contains("is being rolled out"), "{said}");
+        assert!(code == 1 && said.contains("expectedVersion"), "{said}");
+        said.contains("is being rolled out").then_some(())
+    });
 }
 
 #[test]
