@@ -3,7 +3,7 @@
 //! Begin with [`v1`], which has the messages and the gRPC services of a fleet. [`convert`] has the traits
 //! that turn a message into a validated type of `tradewind-model` and back.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod codecs;
 pub mod conversions;

@@ -5,5 +5,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    tradewind::proxy::fuzzing::http3(bytes);
+    tradewind_proxy::fuzzing::http3(bytes);
 });

@@ -5,5 +5,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    tradewind::wire::fuzzing::peer(bytes);
+    tradewind_control::wire::fuzzing::peer(bytes);
 });

@@ -5,5 +5,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    tradewind::proxy::fuzzing::replay_header::check(bytes);
+    tradewind_proxy::fuzzing::replay_header::check(bytes);
 });

@@ -5,5 +5,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    tradewind::wire::fuzzing::rule(bytes);
+    tradewind_control::wire::fuzzing::rule(bytes);
 });

@@ -10,7 +10,6 @@ mod ledger;
 mod outcomes;
 pub mod purges;
 mod refusals;
-mod released;
 mod reports;
 mod traffic;
 mod usage;

@@ -4,7 +4,7 @@
 //! Begin with [`wire`], which encodes and validates the messages between them. [`port`] has the
 //! authentication, the limits and the dashboard of their control ports.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod port;
 pub mod wire;

@@ -17,7 +17,7 @@
 //! | [`fault_locations`] | Where the bad requests of a rule are. |
 //! | [`problems`] | What needs attention, as [findings](fleet::problem::Finding) for `tradewind check`. |
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 #![warn(missing_docs)]
 
@@ -40,5 +40,3 @@ pub mod refusals;
 pub mod relays;
 pub mod rollout;
 pub mod traffic;
-
-pub mod compat;

@@ -8,7 +8,7 @@
 //! translated, known to be harmless, or named in a note. If an untranslated setting may protect a
 //! route, the route is *closed*: its rule still matches the requests, but refuses them.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod choices;
 pub mod documents;

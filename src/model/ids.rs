@@ -119,7 +119,6 @@ impl PeerAddr {
 
     /// The URL with its real scheme, for operators and external tools. Between nodes, the scheme is
     /// always written as `http://`, because nodes know when to use TLS.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn url(self, has_tls: bool) -> String {
         format!("{}://{}", if has_tls { "https" } else { "http" }, self.0)
     }

@@ -13,7 +13,7 @@
 //!
 //! The other modules hold what several of these subjects share, such as [`ids`] and [`limits`].
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 #![warn(missing_docs)]
 
@@ -36,5 +36,3 @@ pub mod words;
 
 #[doc(hidden)]
 pub mod samples;
-
-pub mod compat;

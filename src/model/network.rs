@@ -44,7 +44,6 @@ impl Network {
     }
 
     /// The first address of the range, and the first address after the range.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn bounds(self) -> [IpAddr; 2] {
         let next = match self.range.broadcast() {
             IpAddr::V4(last) => IpAddr::V4(last.to_bits().wrapping_add(1).into()),

@@ -109,7 +109,6 @@ pub enum HostPattern {
 
 impl HostPattern {
     /// The pattern as a rule writes it, such as `*.shop.example`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn text(&self) -> String {
         match self {
             HostPattern::Exact(name) => name.clone(),
@@ -291,7 +290,6 @@ impl NodeSelector {
     }
 
     /// Whether this selects every node that `inner` selects.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn includes(&self, inner: &NodeSelector) -> bool {
         if inner.regions.is_empty() {
             return self.selects("", &inner.labels);
@@ -300,7 +298,6 @@ impl NodeSelector {
     }
 
     /// Whether some node could match both selectors.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn overlaps(&self, other: &NodeSelector) -> bool {
         let is_shared = |region: &String| {
             other.regions.iter().any(|theirs| theirs.eq_ignore_ascii_case(region))

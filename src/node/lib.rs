@@ -11,7 +11,7 @@
 //! - `disk` stores the engine's state.
 //! - `activation` applies the rules to traffic.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod lifecycle;
 

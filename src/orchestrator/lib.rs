@@ -6,7 +6,7 @@
 //! The rest is private, so read its source. A write goes through a gRPC `service` to the driver in
 //! `commit`, which decides, stores, signs and publishes it. The session of each node takes it from there.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod offline_admin;
 pub mod server;

@@ -89,7 +89,6 @@ pub struct OrchestratorOptions {
     /// alive.
     pub beacon_interval: Duration,
     /// Where traces of writes are exported. `None` disables the export.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub traces: Option<TraceOptions>,
     /// The `HOST` or `HOST:PORT` at which other machines reach this orchestrator. Setting it
     /// creates a CA and enables TLS.
@@ -97,19 +96,14 @@ pub struct OrchestratorOptions {
     /// The rules that are rolled out in stages by default.
     pub rollouts: Vec<RolloutSetting>,
     /// How certificates for the fleet are ordered. `None` disables ACME.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub acme: Option<AcmeSettings>,
     /// The program's version, with its commit if that is known.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub release: &'static str,
     /// The handler of `GET /v1/explain`. Without it, that endpoint does not exist.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub explain: Option<Explain>,
     /// Certificates of both ports, for browsers and other clients.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub control_certificates: Option<Arc<Certificates>>,
     /// The webhook to which errors are posted. `None` disables notifications.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub notify: Option<Webhook>,
 }
 
@@ -177,7 +171,6 @@ impl OrchestratorOptions {
     ///
     /// # Errors
     /// A start would fail with the same error.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn dry_run(&self) -> Result<(), OrchestratorError> {
         check(self)?;
         opening::dry_run(&self.storage()).map_err(OrchestratorError::Store)

@@ -5,7 +5,7 @@
 //! [`telemetry`] for logs, metrics and traces. [`os`] has the code that differs between operating
 //! systems.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod auth_failure;
 pub mod dns;

@@ -4,7 +4,7 @@
 //! accepts connections, [`routes`] holds the active rules, and [`upstream`] connects to targets.
 //! Each module imports only those that are declared after it in `lib.rs`.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod listener;
 

@@ -17,7 +17,7 @@
 //! | [`rate_limit`] | Whether a client may send another request. |
 //! | [`readiness`] | Whether a node reports that it is ready. |
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 #![warn(missing_docs)]
 
@@ -31,8 +31,6 @@ pub mod pools;
 pub mod rate_limit;
 pub mod readiness;
 pub mod role;
-
-pub mod compat;
 
 #[doc(hidden)]
 pub mod samples;

@@ -3,7 +3,7 @@
 //! Begin with [`wire::document`], which reads YAML and JSON into validated rules with the help of
 //! [`filters`] and [`schema`]. The crate serves no traffic.
 //!
-//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
+//! This crate is internal and may change in any release.
 
 pub mod filters;
 pub mod identity_items;

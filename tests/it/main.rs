@@ -10,7 +10,6 @@ mod access;
 mod commands;
 mod fleet;
 mod harness;
-mod library;
 mod manual;
 mod operation;
 mod released;

@@ -51,7 +51,7 @@ const GENERATED: [&str; 8] = [
     "control/wire/",
     "rules/wire/",
     "rules/schema/",
-    "program/released/",
+    "program/lib.rs",
     "orchestrator/service/",
     "node/subscriber/",
     "program/console/client/",
@@ -88,19 +88,6 @@ fn protobuf_types_stay_in_boundary_modules() {
         .map(|(_, module)| module.file.as_str())
         .collect();
     assert!(wrong.is_empty(), "generated types are named in {}", wrong.join(", "));
-}
-
-#[test]
-fn only_released_api_uses_compatibility_code() {
-    let is_compat = |path: &[String]| path.iter().any(|name| name == "compat");
-    let users = MODULES.iter().filter(|(path, _)| {
-        !is_compat(path) && MODULES.named(path).iter().any(|named| is_compat(named))
-    });
-    let (released, wrong): (Vec<&str>, Vec<&str>) = users
-        .map(|(_, module)| module.file.as_str())
-        .partition(|file| file.starts_with("program/released/"));
-    assert!(!released.is_empty(), "the test no longer sees imports of `compat`");
-    assert!(wrong.is_empty(), "`compat` is imported in {}", wrong.join(", "));
 }
 
 #[test]

@@ -57,7 +57,6 @@ impl Commits {
     ///
     /// An orchestrator that is fenced (refuses writes) returns no outcomes, because any outcome
     /// would let the author forget its override.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn adopt_overrides(
         &mut self,
         handed_in: &[Override],
@@ -96,7 +95,6 @@ impl Commits {
     }
 
     /// Remembers an override that was settled by another orchestrator, or before a restart.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn remember_settled(&mut self, filed: &RuleHistoryEntry) {
         if let (Some(node), HistoryKind::Adopted | HistoryKind::Conflict) =
             (&filed.node, filed.kind)

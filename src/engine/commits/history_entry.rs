@@ -54,7 +54,6 @@ impl RuleHistoryEntry {
     }
 
     /// Whether the version lost a conflict that an operator should review.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn needs_decision(&self) -> bool {
         self.kind == HistoryKind::Conflict && self.note.message() != SUPERSEDED
     }

@@ -107,14 +107,12 @@ impl Observation {
 
     /// Whether a member of a node group is silent or gone, and no neighbour reports having seen it
     /// either.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn has_lost(&self, node: &Follower, state: NodeState) -> bool {
         is_lost(node, state) && node.fed(self.now).is_none()
     }
 
     /// Returns what a neighbour reports about a node whose own stream shows it as gone, silent or
     /// behind.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed<'a>(&self, node: &'a Follower, state: NodeState) -> Option<&'a Fed> {
         match state {
             NodeState::Gone | NodeState::Silent | NodeState::Behind => node.fed(self.now),
@@ -411,7 +409,6 @@ fn alone(follower: &Follower, seen: &Observation) -> Option<Condition> {
 }
 
 /// Formats a duration, such as `850 ms`, `41 s`, `12 min`, `3 h` or `9 days`.
-#[cfg_attr(not(doc), doc(hidden))]
 pub fn span(time: Duration) -> String {
     match time.as_secs() {
         0 => format!("{} ms", time.as_millis()),

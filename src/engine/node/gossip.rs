@@ -33,7 +33,6 @@ const UNKNOWN_RTT: Duration = Duration::from_secs(1);
 impl Engine {
     /// Records the extra fields of a peer's digest or reply. `head` is the ledger head in that
     /// message. Call this before passing the message itself to `handle`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn hear_details(
         &mut self,
         from: PeerAddr,
@@ -50,7 +49,6 @@ impl Engine {
 
     /// Returns the details to send with the digest or reply that `poll` has just returned.
     /// `has_alarm` adds an alarm that only the caller knows about.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_details(&mut self, has_alarm: bool) -> DigestDetails {
         let mut details = self.polled_details.take().unwrap_or_default();
         for report in details.sightings.iter_mut().flatten() {

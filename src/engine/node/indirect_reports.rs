@@ -118,7 +118,6 @@ impl Engine {
 
     /// Offers a traffic summary of this node for its indirect reports. `encode` is only called if
     /// neighbours have to forward the summary.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn offer_summary(&mut self, made: WallTime, encode: impl FnOnce() -> Vec<u8>, now: Moment) {
         if self.feed.state == FeedState::Live || !self.needs_reporter(now) {
             return self.indirect_reports.own_summaries.clear();
@@ -130,7 +129,6 @@ impl Engine {
     }
 
     /// Returns the indirect reports that have not been forwarded to the orchestrator yet.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_indirect_reports(&mut self, now: Moment) -> Vec<IndirectReport> {
         let reported =
             std::mem::replace(&mut self.indirect_reports.reported, self.indirect_reports.last);

@@ -50,7 +50,6 @@ impl Clocks {
 
     /// Records by how many milliseconds a node's clock was ahead of a beacon when the beacon
     /// arrived.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn heard_of_beacon(&mut self, who: &str, ahead: Option<i64>) {
         if let Some(held) = self.read.get_mut(who) {
             held.ahead_of_beacon = ahead;
@@ -70,7 +69,6 @@ impl Clocks {
 
     /// Returns a warning if clocks differ. It blames the local clock if most other clocks differ
     /// from it in the same direction.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn finding(&self, now: Moment) -> Option<Finding> {
         let wrong: Vec<(&str, i64)> =
             self.current(now).filter(|(_, ahead)| ahead.unsigned_abs() >= MAX_SKEW_MS).collect();

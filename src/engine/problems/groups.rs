@@ -160,7 +160,6 @@ pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<Gr
 
 impl Group<'_> {
     /// Returns an error if running nodes use a token signed by one of the `retired` cluster keys.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn retired_token_finding(&self, retired: &[PublicKey]) -> Option<Finding> {
         let affected = self.running.iter().filter(|(_, token)| retired.contains(&token.token_key));
         let nodes: Vec<&Follower> = affected.map(|(node, _)| *node).collect();

@@ -66,7 +66,6 @@ impl PeerOrchestrators {
     }
 
     /// Returns an error for each orchestrator that does not respond or reports a problem.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn findings(&self, now: Moment) -> Vec<Finding> {
         self.known.iter().filter_map(|(url, peer)| peer.finding(url, now)).collect()
     }

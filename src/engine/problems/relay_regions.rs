@@ -92,7 +92,6 @@ impl RelayRegions<'_> {
 
     /// Corrects problems that blame a target when the likely cause is that its region has no
     /// connected relay. Nodes of earlier releases do not report this cause themselves.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn correct_blame(&self, overview: &Overview, problems: &mut [Finding]) {
         for problem in problems {
             let Some(blamed) = &problem.target else { continue };

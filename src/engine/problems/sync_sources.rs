@@ -82,7 +82,6 @@ impl SyncSources {
     ///
     /// # Errors
     /// The source is new, and there is no room for it.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn reported(
         &mut self,
         report: &SyncReport,
@@ -113,7 +112,6 @@ impl SyncSources {
     }
 
     /// Returns the warnings of live sources. The warnings of other sources may be out of date.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn warnings(&self, statuses: &[SourceStatus]) -> Vec<Finding> {
         let mut findings = Vec::new();
         for status in statuses.iter().filter(|status| status.state == SourceState::Live) {
@@ -134,7 +132,6 @@ impl SyncSources {
     ///
     /// Such a node mistakes the load balancer for the client. A list that allows the balancer's
     /// address then allows all clients.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn missing_node_flags(&self, statuses: &[SourceStatus], nodes: &Followers) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (flag, value, has) in BALANCER_FLAGS {

@@ -37,7 +37,6 @@ pub struct ServedHosts {
 
 impl Scope {
     /// The scope of a rule or a site.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_rule(rule: &Rule) -> Scope {
         if Passthrough::of(rule).is_some_and(|it| it.carried == Carried::Tcp) {
             return Scope::of_plain_tcp(rule.nodes.clone());
@@ -46,7 +45,6 @@ impl Scope {
     }
 
     /// The scope of connections that have no host, to which only sites without hosts apply.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_plain_tcp(nodes: NodeSelector) -> Scope {
         Scope { hosts: vec![HostPattern::Exact("plain TCP".to_owned())], nodes }
     }

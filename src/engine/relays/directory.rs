@@ -185,7 +185,6 @@ impl RelayDirectory {
     /// Records that this node has opened a tunnel to a relay for another node. The relay is then
     /// probed often. Its region gets no detours, because their probes would open tunnels at yet
     /// more nodes.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn tunnelled(&mut self, id: &RelayId, now: Moment) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.health.watch(now);
@@ -224,7 +223,6 @@ impl RelayDirectory {
     }
 
     /// Returns the size of the relay's current probe.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn probe_size(&self, id: &RelayId) -> ProbeSize {
         self.entries.get(id).map_or(ProbeSize::Small, |entry| entry.health.probe_size())
     }
@@ -252,7 +250,6 @@ impl RelayDirectory {
     }
 
     /// Records the round-trip time that a probe has measured.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn measured(&mut self, id: &RelayId, round_trip: Duration) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.health.measured(round_trip);
@@ -306,7 +303,6 @@ impl RelayDirectory {
 
     /// Lists the relays that requests may use, including the other relays of this node's region.
     /// Targets with `via: fallback` need those.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn with_own_region(&self) -> Vec<KnownRelay> {
         let known = |(id, entry): (&RelayId, &Entry)| KnownRelay {
             id: id.clone(),

@@ -108,7 +108,6 @@ impl ParentHealth {
     }
 
     /// Returns the size of the current probe.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn probe_size(&self) -> ProbeSize {
         self.health.probe_size()
     }

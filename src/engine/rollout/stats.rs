@@ -181,7 +181,6 @@ impl RolloutTraffic {
     ///
     /// `region` receives a node and whether the node claims to use the new version. It returns the
     /// node's region, or `None` to leave out a node whose claim is not known to be true.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn by_node<'a>(
         &self,
         rule: &RuleId,

@@ -18,7 +18,6 @@ pub type Baseline = (String, String, [f64; 5], Vec<(String, f64)>);
 impl FleetTraffic {
     /// Exports the baselines of the ongoing incidents. `Symptom::Failed` is left out, because it
     /// needs no baseline.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn baselines(&self, now: Moment) -> Vec<Baseline> {
         let watched =
             self.rules.iter().filter_map(|(id, row)| Some((id, row, row.watch.as_ref()?)));
@@ -40,7 +39,6 @@ impl FleetTraffic {
     }
 
     /// Restores the baselines that an earlier process has exported.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn resume(&mut self, baselines: &[Baseline], now: Moment) {
         for (rule, symptom, usual, latencies) in baselines {
             let Some((id, symptom)) = RuleId::parse(rule).zip(Symptom::parse(symptom)) else {

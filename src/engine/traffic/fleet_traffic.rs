@@ -54,16 +54,12 @@ pub struct FleetTraffic {
     pub(crate) seconds: Recent<FleetSecond>,
     pub(super) steps: SlidingWindow<FleetStep, STEPS_PER_HOUR>,
     pub(super) first_step: Option<u32>,
-    /// A copy of the medians that `compat` keeps, because the released getter `medians` returns
-    /// references. Always empty in the product.
-    pub(crate) released_medians: BTreeMap<(String, TargetPlace), Median>,
     /// The traffic of rules that are being rolled out.
     pub rollouts: RolloutTraffic,
 }
 
 impl FleetTraffic {
     /// Adds a summary that a node has sent, with its outcomes if the node reports them.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn add_summary(
         &mut self,
         node: &NodeId,
@@ -122,7 +118,6 @@ impl FleetTraffic {
     }
 
     /// Notes the named ports of a node that has sent a summary.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn set_ports(&mut self, node: &NodeId, ports: &[NamedPort]) {
         if let Some(row) = self.nodes.get_mut(node) {
             ports.clone_into(&mut row.watch.ports);
@@ -148,7 +143,6 @@ impl FleetTraffic {
 
     /// Resets the baseline of a node's request rate, so that the slow return of traffic after a
     /// drain does not look like lost clients.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn forget_visitors(&mut self, node: &NodeId) {
         if let Some(row) = self.nodes.get_mut(node) {
             row.watch.visitors = Detector::new(Norm::Steady);
@@ -157,7 +151,6 @@ impl FleetTraffic {
 
     /// Resets the baselines of all request rates, so that dropped summaries do not look like lost
     /// clients.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn forget_usual_visitors(&mut self) {
         for row in self.nodes.rows_mut() {
             row.watch.visitors = Detector::new(Norm::Steady);
@@ -169,7 +162,6 @@ impl FleetTraffic {
 
     /// Copies a node's last summary into `copy` if it reports a relay problem. Otherwise removes
     /// the node from `copy`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn copy_relay_report(&self, node: &NodeId, copy: &mut FleetTraffic) {
         copy.nodes.remove(node);
         if let Some(row) = self.nodes.get(node).filter(|it| !it.last.relay_problems.is_empty()) {
@@ -188,13 +180,11 @@ impl FleetTraffic {
     }
 
     /// The expiry times of the nodes' certificates whose renewal is urgent.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn imminent_expiries(&self, now: Moment) -> BTreeSet<WallTime> {
         self.node_rows(now).flat_map(|(_, row)| &row.watch.imminent_expiries).copied().collect()
     }
 
     /// The connections that nodes pass through, each with the period that its byte counts cover.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn tunnels(&self, now: Moment) -> impl Iterator<Item = (&Tunnels, Duration)> {
         self.node_rows(now)
             .flat_map(|(_, row)| row.watch.tunnels.iter().map(|tunnels| (tunnels, row.last.window)))
@@ -218,7 +208,6 @@ impl FleetTraffic {
     }
 
     /// When a rule has last had a good request.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn last_served(&self, rule: &RuleId) -> Option<Moment> {
         self.watch(rule)?.last_served.map(moment)
     }
@@ -228,7 +217,6 @@ impl FleetTraffic {
     }
 
     /// The rules with too many bad requests.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn rules_with_incidents(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
         self.watches()
             .filter(move |(_, watch)| watch.incidents(second(now)).next().is_some())
@@ -237,7 +225,6 @@ impl FleetTraffic {
 
     /// The rules that have lost their good requests, or get mostly bad requests. One of these rules
     /// may have taken over the traffic of another.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn unserved_rules(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
         self.watches().filter(move |(_, watch)| watch.is_unserved(second(now))).map(|(id, _)| id)
     }
@@ -252,7 +239,6 @@ impl FleetTraffic {
     }
 
     /// The attributes that a rule's bad requests have in common, as reported by nodes.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &FaultLocation> {
         self.watch(rule).into_iter().flat_map(move |it| it.locator.locations(second(now)))
     }
@@ -276,7 +262,6 @@ impl FleetTraffic {
     }
 
     /// The replicas of the target with this URL, if it has several.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn replicas(&self, url: &str, now: Moment) -> ReplicaRows<'_> {
         self.targets.get(url).map(|row| row.replicas.rows(second(now))).unwrap_or_default()
     }
@@ -294,7 +279,6 @@ impl FleetTraffic {
 
     /// The roles that nodes currently report, each with its node and the time since which it has
     /// had its state.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn roles(&self, now: Moment) -> impl Iterator<Item = (&NodeId, &RuleRole, Moment)> {
         self.node_rows(now).flat_map(|(node, row)| {
             row.watch.roles.iter().map(move |(role, since)| (node, role, *since))

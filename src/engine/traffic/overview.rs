@@ -152,7 +152,6 @@ impl Failure {
 
 impl Overview {
     /// Builds the overview of `rules`, together with the totals of the fleet.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_rules(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let sums = traffic.rules.iter().filter_map(|(id, row)| Some((id.clone(), row.sums(now)?)));
         Overview {
@@ -163,7 +162,6 @@ impl Overview {
     }
 
     /// Builds a cheaper overview, with only the rules that are needed to find problems.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn for_problems(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
         let rules = suspects(traffic, rules, now);
         let sums =
@@ -203,7 +201,6 @@ impl Overview {
     }
 
     /// Adds the targets of a rule that was not included when the overview was built.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn add_idle_rule(&mut self, id: &RuleId, targets: &[Target]) {
         self.add_targets(targets);
         self.shares.extend(targets.iter().map(|it| ((id.clone(), it.address.clone()), 0)));

@@ -42,7 +42,6 @@ impl FleetTraffic {
 
     /// Whether nodes have recently left rules out of their summaries for lack of room. A rule
     /// without stats may then still have traffic.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn has_waiting_rules(&self, now: Moment) -> bool {
         self.seconds.within(recent_seconds(now)).any(|it| it.has_waiting_rules)
     }
@@ -59,7 +58,6 @@ impl FleetTraffic {
     }
 
     /// The recent attempts of a rule, by the region of their nodes and by target.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_flows(
         &self,
         rule: &RuleId,
@@ -76,7 +74,6 @@ impl FleetTraffic {
     }
 
     /// The event counts of a rule in the last minute.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_events(&self, rule: &RuleId, now: Moment) -> RuleCounts {
         let mut sums = RuleCounts::default();
         for counts in self.rules.get(rule).into_iter().flat_map(|it| it.events.current(second(now)))
@@ -87,13 +84,11 @@ impl FleetTraffic {
     }
 
     /// The recent outcomes of a rule at each node.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_origins(&self, rule: &RuleId, now: Moment) -> BTreeMap<&NodeId, Outcomes> {
         self.rules.get(rule).map(|row| row.origins(now)).unwrap_or_default()
     }
 
     /// The recent requests without a response.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_unanswered(&self, now: Moment) -> UnansweredRequests {
         let mut sums = UnansweredRequests::default();
         for (region, more) in self.region_seconds(now) {
@@ -185,14 +180,12 @@ impl FleetTraffic {
     }
 
     /// The cache results and the number of nodes in each step of `hour`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn detailed_hour(&self, now: Moment) -> Vec<Option<&StepDetails>> {
         self.steps_of_hour(now).map(|step| Some(&step?.details)).collect()
     }
 
     /// Returns `count` intervals of `length` steps each, ending at the step `end`. An interval is
     /// `None` if it has no data: before the first summary, or while a node sent no summaries.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn series(
         &self,
         subject: &TimelineSubject,

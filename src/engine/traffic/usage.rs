@@ -140,7 +140,6 @@ impl UsageGossip {
     }
 
     /// The number of nodes whose reports have been seen, including this one.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn reporting_nodes(&self) -> usize {
         self.seen.0.len()
     }

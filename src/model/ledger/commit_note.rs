@@ -50,7 +50,6 @@ impl CommitNote {
     }
 
     /// Sets the origin of an edit that was adopted from a node.
-    #[cfg_attr(not(doc), doc(hidden))]
     #[must_use]
     pub fn with_origin(self, origin: Option<EditOrigin>) -> CommitNote {
         CommitNote { origin, ..self }
@@ -58,7 +57,6 @@ impl CommitNote {
 
     /// The origin of an adopted edit. Returns `None` for other commits, and for edits that a
     /// release before 0.3.0 adopted.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn origin(&self) -> Option<EditOrigin> {
         self.origin
     }

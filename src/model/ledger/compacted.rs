@@ -499,7 +499,6 @@ impl Ledger {
     ///
     /// Returns `None` if the index must be rebuilt, because the epoch has changed or the ledger has
     /// forgotten deletions since then.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn changes_for_index(&self, seen: Option<Position>) -> Option<Vec<Arc<Record>>> {
         let head = self.head();
         let seen = seen.filter(|seen| seen.epoch == head.epoch && seen.revision >= head.floor)?;

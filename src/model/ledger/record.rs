@@ -47,7 +47,6 @@ impl Body {
     }
 
     /// Feeds kind and data, length-prefixed, into a hash.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn hash_into(&self, hasher: &mut blake3::Hasher) {
         match self {
             Body::Live(data) => {

@@ -49,7 +49,6 @@ impl Latencies {
     }
 
     /// The number of samples in the buckets whose lower bound is at least `limit_ms`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn above(&self, limit_ms: f64) -> u64 {
         let is_below = |bucket: &usize| {
             Latencies::upper_bound(*bucket).is_some_and(|it| it.as_secs_f64() * 1e3 < limit_ms)

@@ -104,7 +104,6 @@ impl FurtherConditions {
     }
 
     /// The networks of `clientAddress` or of `peerAddress`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn networks(&self, party: Party) -> impl Iterator<Item = Network> {
         let is_for_peers = party == Party::Peer;
         self.client_addresses
@@ -114,7 +113,6 @@ impl FurtherConditions {
     }
 
     /// Adds networks to `clientAddress` or to `peerAddress`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn add_networks(&mut self, party: Party, networks: impl IntoIterator<Item = Network>) {
         let is_for_peers = party == Party::Peer;
         self.client_addresses
@@ -122,7 +120,6 @@ impl FurtherConditions {
     }
 
     /// The networks of `clientAddress` and `peerAddress` together.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn all_networks(&self) -> &[Network] {
         &self.client_addresses
     }

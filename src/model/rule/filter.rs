@@ -42,7 +42,6 @@ pub trait FilterSettings: Any + Debug + Send + Sync {
     }
 
     /// The parts of all templates within the settings.
-    #[cfg_attr(not(doc), doc(hidden))]
     fn template_parts(&self) -> &[TemplatePart] {
         &[]
     }

@@ -93,7 +93,6 @@ pub trait OutlineReader {
 
 impl Outline {
     /// Adds the port names of `match.ports` to the outline.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn with_ports(mut self, names: &[String]) -> Outline {
         self.alternatives
             .extend(names.iter().map(|name| [&EXTENSION_TAG, name.as_bytes()].concat().into()));
@@ -101,14 +100,12 @@ impl Outline {
     }
 
     /// The encoded match conditions: `alternatives` without the entries for ports.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn conditions(&self) -> &[Bytes] {
         &self.alternatives
             [..self.alternatives.partition_point(|it| !it.starts_with(&EXTENSION_TAG))]
     }
 
     /// The ports at which the rule's protection applies.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn ports(&self) -> RulePorts {
         let names = self.alternatives.iter().filter_map(|it| it.strip_prefix(&EXTENSION_TAG));
         RulePorts::new(
@@ -150,13 +147,11 @@ impl Outline {
 impl Protection {
     /// Marks the filter as admitting unknown clients, as an optional client certificate or a
     /// blocklist does.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn open_to_strangers(self) -> Protection {
         Protection { settings: [&EXTENSION_TAG[..], &self.settings].concat().into(), ..self }
     }
 
     /// Whether the filter admits unknown clients (see `open_to_strangers`).
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn admits_strangers(&self) -> bool {
         self.settings.starts_with(&EXTENSION_TAG)
     }
@@ -164,7 +159,6 @@ impl Protection {
 
 impl ProtectionKind {
     /// Joins the distinct kinds into a phrase such as `access control and authentication`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn list(kinds: impl Iterator<Item = ProtectionKind>) -> String {
         let names: BTreeSet<&str> = kinds.map(ProtectionKind::as_str).collect();
         names.into_iter().collect::<Vec<_>>().join(" and ")

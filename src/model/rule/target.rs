@@ -121,19 +121,16 @@ words! {
 
 impl TargetAddress {
     /// The address of a `tcp://` target.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn tcp(host: &str, port: u16) -> TargetAddress {
         TargetAddress { scheme: Scheme::Http, host: format!("{TCP_PREFIX}{host}"), port, via: None }
     }
 
     /// The host name or IP literal, without the `tcp://` prefix.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn host(&self) -> &str {
         self.host.strip_prefix(TCP_PREFIX).unwrap_or(&self.host)
     }
 
     /// Whether the target's URL begins with `tcp://`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_tcp(&self) -> bool {
         self.host.starts_with(TCP_PREFIX)
     }

@@ -50,14 +50,12 @@ pub struct UrlTemplates {
 impl TemplatePart {
     /// The suffix that ties a capture group to its filter's `when`. Returns `None` for any other
     /// part.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn scope(&self) -> Option<&str> {
         let TemplatePart::Captured(name) = self else { return None };
         Some(name.split_once(' ')?.1)
     }
 
     /// Whether this part refers to a header or a query parameter.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_named_value(&self) -> bool {
         matches!(self, TemplatePart::Header(_) | TemplatePart::Parameter(_))
     }
@@ -65,7 +63,6 @@ impl TemplatePart {
 
 impl UrlTemplates {
     /// The parts of both templates.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn parts(&self) -> impl Iterator<Item = &TemplatePart> {
         self.host.iter().chain(&self.path).flatten()
     }
@@ -94,7 +91,6 @@ impl Rule {
 
 impl Filter {
     /// The parts of all templates in the filter.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
         use super::HeaderText;
 

@@ -76,8 +76,6 @@ pub struct Attempt {
     is_bound: bool,
     /// Whether the response body was abandoned before its end.
     is_left: bool,
-    /// Whether the attempt's errors apply to all rules of the target. Only `compat` sets this.
-    pub(crate) is_of_all: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

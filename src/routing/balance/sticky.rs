@@ -81,7 +81,6 @@ impl CookieValues {
     }
 
     /// Like `new`, with the IP address of each target that is a replica.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_replicas<'a>(
         key: &CookieKey,
         targets: impl Iterator<Item = (&'a TargetAddress, Option<IpAddr>)>,
@@ -95,7 +94,6 @@ impl CookieValues {
     }
 
     /// The tag of the target with this index.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn tag(&self, index: usize) -> ReplicaTag {
         self.names[index].1
     }
@@ -111,7 +109,6 @@ impl CookieValues {
 
     /// Like `read`, but also returns the cookie's replica tag. If no replica has this tag, the
     /// visit names any replica of the target.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn read_with_tag<'v>(
         &self,
         values: impl Iterator<Item = &'v [u8]>,
@@ -145,7 +142,6 @@ impl CookieValues {
 
     /// Like `set_cookie`, with an explicit replica tag. For a target behind a relay, the replica
     /// may be known only to that relay.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn set_cookie_with_tag(
         &self,
         sticky: &Sticky,

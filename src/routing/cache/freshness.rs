@@ -123,7 +123,6 @@ impl Freshness {
     }
 
     /// Applies a rule's `staleWhileRevalidate` and `errorTtl` to a response with this status.
-    #[cfg_attr(not(doc), doc(hidden))]
     #[must_use]
     pub fn under_rule(
         mut self,

@@ -140,7 +140,6 @@ impl Stamps {
 
     /// Shrinks the table towards `size` bytes. The rows of the hosts that use the most memory are
     /// replaced with one hard purge of the whole host, limited to the same `rule_prefixes`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn shrink_to(&mut self, size: usize) {
         let mut excess = self.size.saturating_sub(size);
         let all = scope_key(&PurgeScope::All);

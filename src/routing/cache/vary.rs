@@ -31,7 +31,6 @@ pub trait RequestFields {
     fn values(&self, name: &HeaderName, visit: &mut dyn FnMut(&[u8]));
 
     /// The names of the fields that may hold an API key, in any order. By default, there are none.
-    #[cfg_attr(not(doc), doc(hidden))]
     fn api_key_names(&self) -> Vec<&HeaderName> {
         Vec::new()
     }
@@ -100,13 +99,11 @@ impl Variant {
     }
 
     /// Whether the response also varies on the request's API keys.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn varies_by_keys(&self) -> bool {
         self.varies_by_keys
     }
 
     /// Whether both variants are selected by the same headers, whatever their values.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_selected_like(&self, other: &Variant) -> bool {
         self.varies_by_keys == other.varies_by_keys && self.names == other.names
     }

@@ -77,7 +77,6 @@ impl Conditions {
     }
 
     /// Whether the request matches any alternative.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn are_met_by(&self, request: &MatchInput<'_>) -> bool {
         self.0.iter().any(|condition| condition.holds(request))
     }
@@ -146,7 +145,6 @@ impl FurtherMatcher {
     }
 
     /// Returns the first unmet condition, in the order: addresses, host, headers, query, `not`.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn first_unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
         self.unmet_with(request, |_| None, |condition| condition.holds(request))
     }

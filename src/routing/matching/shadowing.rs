@@ -58,7 +58,6 @@ struct ConditionHash([u8; 16]);
 
 impl Shadowing {
     /// Adds a rule, or replaces its last version.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn insert(&mut self, id: &RuleId, rule: &Rule, created: WallTime) {
         self.remove(id);
 

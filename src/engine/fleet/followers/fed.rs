@@ -45,7 +45,6 @@ impl Fed {
 
 impl Followers {
     /// Records the details of a node's report, including its indirect reports about other nodes.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn report_details(
         &mut self,
         node: &NodeId,
@@ -92,45 +91,38 @@ impl Followers {
 impl Follower {
     /// Returns a neighbour's fresh indirect report about the node, if that is newer than the node's
     /// own reports.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed(&self, now: Moment) -> Option<&Fed> {
         self.newer_indirect_report().filter(|fed| now.since(fed.at) < SIGHTING_TTL)
     }
 
     /// Whether the node can be expected to confirm commits, on its own stream or through
     /// neighbours.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn confirms_commits(&self, now: Moment) -> bool {
         self.stream.is_some() || self.fed(now).is_some_and(Fed::is_confirmed)
     }
 
     /// The node's last known position.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn position(&self) -> Option<Position> {
         self.newer_indirect_report().map(|fed| fed.sighting.position).or(self.reported_position())
     }
 
     /// The rules that the node is last known to reject.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn rejected(&self) -> &[RejectedRule] {
         let sighted = self.newer_indirect_report().and_then(|fed| fed.sighting.rejected.as_deref());
         sighted.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
     }
 
     /// Whether the node stays drained after a restart. `None` if its release does not support that.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn keeps_drain(&self) -> Option<bool> {
         self.keeps_drain
     }
 
     /// The node's named ports, or `None` before its first report.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn ports(&self) -> Option<&[NamedPort]> {
         self.ports.as_deref()
     }
 
     /// The neighbours and targets that the node reported last, with the time of that report.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn links(&self) -> Option<&(Moment, Arc<NodeLinks>)> {
         self.links.as_ref()
     }

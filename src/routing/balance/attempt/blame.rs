@@ -28,8 +28,7 @@ impl TargetCell {
             RequestOutcome::Good | RequestOutcome::Failed(AttemptFault::Unreachable) => {
                 selector.cells()
             }
-            _ if !attempt.is_of_all => selector.cells_with(self, now),
-            _ => selector.cells(),
+            _ => selector.cells_with(self, now),
         };
         let cell = cells.of(self);
         if attempt.stage != AttemptStage::Responding && cell.health().is_outdated(attempt.begun) {

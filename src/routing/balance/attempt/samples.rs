@@ -189,7 +189,7 @@ impl TargetCell {
 
     /// Records an attempt that was abandoned after an unusually long time without a response.
     pub(super) fn learn_from_silence(&self, attempt: &Attempt, service_ms: f64, at: &Ending<'_>) {
-        if !attempt.is_of_all && !self.has_own_health() {
+        if !self.has_own_health() {
             // Track the unanswered request for this rule alone. The target may hang for this rule
             // while it still answers other rules.
             let cells = at.selector.cells_with(self, at.now);

@@ -57,7 +57,6 @@ pub struct Levels {
 
 impl Level {
     /// The level of each target of a rule at the nodes of a region.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_rule(rule: &Rule, node_region: &str) -> Vec<Result<Level, LeftOut>> {
         let entries = rule.region_preferences();
         let entry = RegionPreference::of_node(entries, node_region);
@@ -113,7 +112,6 @@ impl fmt::Display for LeftOut {
 impl Levels {
     /// Compiles the result of `Level::of_rule`. Returns `None` if all targets in use have the
     /// same level.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn new(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Option<Levels> {
         let weighted = rule.targets().iter().zip(levels).filter(|(target, _)| target.weight > 0);
         let mut used = weighted.filter_map(|(_, level)| level.ok());
@@ -132,7 +130,6 @@ impl Levels {
 
     /// Expands the levels to a list of replicas. `targets` holds the index of each replica's
     /// target.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_replicas(self, targets: &[usize]) -> Levels {
         Levels { of_target: targets.iter().map(|index| self.of_target[*index]).collect(), ..self }
     }
@@ -143,7 +140,6 @@ impl Levels {
     }
 
     /// Whether a target comes after the rule's first level.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_later(&self, index: usize) -> bool {
         self.of_target[index] > self.first
     }

@@ -35,7 +35,6 @@ pub enum SetName<'a> {
 
 impl SetName<'_> {
     /// The set of a target.
-    #[cfg_attr(not(doc), doc(hidden))]
     pub fn of_target(target: &Target) -> SetName<'_> {
         target.group.as_deref().map_or(SetName::Weight(target.weight), SetName::Group)
     }
