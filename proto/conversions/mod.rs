@@ -11,5 +11,6 @@ mod outcomes;
 pub mod purges;
 mod refusals;
 mod reports;
+mod standard;
 mod traffic;
 mod usage;

@@ -4,17 +4,11 @@
 
 use std::path::PathBuf;
 
-use tradewind_model::release::commit_of;
 use tradewind_orchestrator::OrchestratorOptions;
 use tradewind_platform::telemetry::logs;
 
 /// The version, followed by the commit if the build knew it: `0.2.0+3f76e102`.
-pub const RELEASE: &str = env!("TRADEWIND_RELEASE");
-
-/// The commit from which this program was built, if the build knew it.
-pub fn commit() -> Option<&'static str> {
-    commit_of(RELEASE)
-}
+pub(crate) const RELEASE: &str = env!("TRADEWIND_RELEASE");
 
 /// Adds to an orchestrator's options what only the root crate can supply: the release, and the
 /// function that explains how a request is routed.

@@ -20,7 +20,6 @@ use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::target::TargetAddress;
 
 use super::arrival::{ReceivedSummary, RegionNames};
-use super::medians::Median;
 use super::node_clients::FleetClients;
 use super::node_row::{NodeRow, NodeTraffic};
 use super::replicas::ReplicaRows;

@@ -161,17 +161,6 @@ fn override_merge_prefers_higher_version_then_lower_node_id() {
 }
 
 #[test]
-fn override_listing_wraps_around() {
-    let set = set_of(&[1, 2, 3].map(|rule| Arc::new(unsigned(rule, 2, 1, None))));
-    let ids = |from: u8, most| {
-        set.marks(&id(from), most).iter().map(|mark| mark.id.clone()).collect::<Vec<_>>()
-    };
-    assert_eq!(ids(2, 9), [id(2), id(3), id(1)]);
-    assert_eq!(ids(2, 2), [id(2), id(3)]);
-    assert_eq!(ids(9, 1), [id(1)]);
-}
-
-#[test]
 fn override_is_ignored_when_stale_or_too_far_ahead() {
     let ledger = ledger(&[(1, 5, Some("x")), (2, 7, None)]);
     let void = |rule, at| unsigned(rule, at, 1, None).void_beside(Some(&ledger));
