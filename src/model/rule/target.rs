@@ -13,13 +13,6 @@ pub const NAME_OF_HOST: &str = "{host}";
 /// The value of `via` for a target with `has_fallback`.
 pub const VIA_FALLBACK: &str = "fallback";
 
-/// The prefix of `TargetAddress::host` that marks a TCP target. Only the methods of that type
-/// interpret it.
-///
-/// A prefix is used because `Scheme` and `TargetAddress` are released API and cannot change. Too
-/// many other released types contain an address for `compat` to have its own copy.
-const TCP_PREFIX: &str = "tcp://";
-
 /// An upstream address that a rule forwards to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
@@ -95,8 +88,7 @@ impl Target {
 pub struct TargetAddress {
     /// The protocol spoken to the target.
     pub scheme: Scheme,
-    /// The lower-case host name or IP literal (IPv6 without brackets). A TCP target has the prefix
-    /// `tcp://` here, and the `scheme` `Http`.
+    /// The lower-case host name or IP literal (IPv6 without brackets).
     pub host: String,
     /// The port. If the URL has none, `wire` fills in the scheme's default.
     pub port: u16,
@@ -116,28 +108,15 @@ words! {
         Https = "https",
         /// HTTP/2 in clear text with prior knowledge.
         H2c = "h2c",
+        /// Raw bytes, to which the node adds neither TLS nor HTTP.
+        Tcp = "tcp",
     }
 }
 
 impl TargetAddress {
-    /// The address of a `tcp://` target.
-    pub fn tcp(host: &str, port: u16) -> TargetAddress {
-        TargetAddress { scheme: Scheme::Http, host: format!("{TCP_PREFIX}{host}"), port, via: None }
-    }
-
-    /// The host name or IP literal, without the `tcp://` prefix.
-    pub fn host(&self) -> &str {
-        self.host.strip_prefix(TCP_PREFIX).unwrap_or(&self.host)
-    }
-
-    /// Whether the target's URL begins with `tcp://`.
-    pub fn is_tcp(&self) -> bool {
-        self.host.starts_with(TCP_PREFIX)
-    }
-
     /// The IP address, if the host is an IP literal.
     pub fn literal(&self) -> Option<IpAddr> {
-        self.host().parse().ok()
+        self.host.parse().ok()
     }
 
     /// Whether nodes in `region` connect to the target directly.
@@ -147,18 +126,18 @@ impl TargetAddress {
 
     /// The host and port, formatted for a URL or a `Host` header.
     pub fn authority(&self) -> String {
-        if self.host().contains(':') {
-            format!("[{}]:{}", self.host(), self.port)
+        if self.host.contains(':') {
+            format!("[{}]:{}", self.host, self.port)
         } else {
-            format!("{}:{}", self.host(), self.port)
+            format!("{}:{}", self.host, self.port)
         }
     }
 }
 
+/// Sticky cookies, hashes and the ids of health checks derive from this text, so it must not change.
 impl std::fmt::Display for TargetAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let scheme = if self.is_tcp() { "tcp" } else { self.scheme.as_str() };
-        write!(f, "{scheme}://{}", self.authority())?;
+        write!(f, "{}://{}", self.scheme.as_str(), self.authority())?;
         match &self.via {
             Some(region) => write!(f, " via {region}"),
             None => Ok(()),

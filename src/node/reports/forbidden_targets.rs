@@ -15,7 +15,7 @@ use tradewind_proxy::upstream::resolve::AddressPolicy;
 pub(super) fn find(routes: &Routes, policy: &AddressPolicy, region: &str) -> Vec<(RuleId, String)> {
     let is_forbidden = |target: &&TargetAddress| {
         let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-        target.host() == "localhost"
+        target.host == "localhost"
             && target.is_reached_from(region)
             && !loopback
                 .into_iter()

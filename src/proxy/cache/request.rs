@@ -106,7 +106,8 @@ pub(crate) fn member(
 /// contains the target's own host, because such URLs are rewritten for each client.
 pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<SourceTarget> {
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
-    let names_itself = || head.values().any(|value| headers::contains(value, address.host()));
+    let names_itself =
+        || head.values().any(|value| headers::contains(value, address.host.as_str()));
     let pool = match route.added_by(index) {
         Some(pool) if !names_itself() => Some(pool.clone()),
         _ => None,

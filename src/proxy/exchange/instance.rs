@@ -48,7 +48,8 @@ impl Instance {
     /// Whether the name fits this target. It may fit others too.
     pub(crate) fn matches(&self, target: &Upstream) -> bool {
         let endpoint = &target.known.endpoint;
-        let has_host = without_brackets(endpoint.address.host()).eq_ignore_ascii_case(&self.host);
+        let has_host =
+            without_brackets(endpoint.address.host.as_str()).eq_ignore_ascii_case(&self.host);
         let has_ip = self.ip.is_some() && self.ip == endpoint.ip();
         (has_host || has_ip) && self.port.is_none_or(|port| port == endpoint.address.port)
     }

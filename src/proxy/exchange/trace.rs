@@ -172,7 +172,7 @@ impl RequestTrace {
     ) -> Span {
         let mut attributes = method_attributes(method);
         if let Some(address) = &attempt.address {
-            attributes.push(("server.address", SpanValue::Text(address.host().to_owned())));
+            attributes.push(("server.address", SpanValue::Text(address.host.clone())));
             attributes.push(("server.port", SpanValue::Number(address.port.into())));
         }
         if number > 1 {

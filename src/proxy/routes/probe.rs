@@ -63,7 +63,7 @@ fn probed_endpoint(check: &TargetCheck) -> Endpoint {
     let scheme = match (&check.health.probe, options.port) {
         _ if has_tls => Scheme::Https,
         (Probe::Grpc(_), _) => Scheme::H2c,
-        (Probe::Tcp, _) => Scheme::Http,
+        (Probe::Tcp, _) => Scheme::Tcp,
         (_, None) if own.scheme == Scheme::H2c => Scheme::H2c,
         _ => Scheme::Http,
     };

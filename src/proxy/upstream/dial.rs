@@ -314,7 +314,7 @@ impl TargetDialer {
         // Add TLS if the scheme needs it, and learn the HTTP version.
         let (stream, rtt) = self.prepare_stream(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
-            Scheme::Http => (stream, false),
+            Scheme::Http | Scheme::Tcp => (stream, false),
             Scheme::H2c => (stream, true),
             Scheme::Https if endpoint.is_relay => {
                 remote.own_certificate =

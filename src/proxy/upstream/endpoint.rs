@@ -208,7 +208,7 @@ impl Endpoint {
 
     /// Returns the endpoint for a client's raw bytes, to which the node adds neither TLS nor HTTP.
     pub(crate) fn for_bytes(&self) -> Box<Endpoint> {
-        let address = Arc::new(TargetAddress { scheme: Scheme::Http, ..(*self.address).clone() });
+        let address = Arc::new(TargetAddress { scheme: Scheme::Tcp, ..(*self.address).clone() });
         // The different hash keeps pooled HTTP connections from matching this endpoint.
         Box::new(Endpoint { hash: !self.hash, address, is_passed: true, ..self.clone() })
     }
@@ -302,7 +302,9 @@ impl Endpoint {
 
     /// Whether a connection may carry concurrent exchanges; never true for a tunnel.
     pub(super) fn may_be_shared(&self, for_tunnel: bool) -> bool {
-        self.address.scheme != Scheme::Http && !for_tunnel && !self.http1_only
+        matches!(self.address.scheme, Scheme::Https | Scheme::H2c)
+            && !for_tunnel
+            && !self.http1_only
     }
 
     /// Returns the Host for requests that have none. It uses the TLS server name, because the
@@ -327,7 +329,7 @@ impl Endpoint {
 
     /// The name that the target's certificate must cover.
     pub(crate) fn name(&self) -> &str {
-        self.fixed_name().unwrap_or(self.address.host())
+        self.fixed_name().unwrap_or(self.address.host.as_str())
     }
 
     fn fixed_name(&self) -> Option<&str> {

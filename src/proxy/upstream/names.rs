@@ -86,7 +86,7 @@ impl NameChanges {
 
 impl TargetName {
     pub(crate) fn key_of(address: &TargetAddress) -> NameKey {
-        (address.host().into(), address.port)
+        (address.host.as_str().into(), address.port)
     }
 
     pub(crate) fn new(key: NameKey, changes: Arc<NameChanges>) -> Arc<TargetName> {

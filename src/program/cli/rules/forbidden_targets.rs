@@ -22,7 +22,7 @@ pub(super) async fn check_after(
     client: &OrchestratorClient,
     rules: &[ParsedRule],
 ) -> Result<(), CommandFailure> {
-    let is_local = |target: &Target| target.address.host() == "localhost";
+    let is_local = |target: &Target| target.address.host == "localhost";
     let local = Vec::from_iter(rules.iter().filter(|it| it.rule.targets().iter().any(is_local)));
     if local.is_empty() {
         return Ok(());

@@ -64,7 +64,7 @@ fn server_of(upstream: &Upstream, target: &Target) -> Option<Server> {
     let name = ServerName {
         member,
         replica_identity: upstream.known.replica_identity,
-        host: endpoint.address.host().to_owned(),
+        host: endpoint.address.host.clone(),
         ip: endpoint.ip().or_else(|| endpoint.address.literal()),
         port: endpoint.address.port,
     };

@@ -71,7 +71,7 @@ impl SharedLists {
 
 impl ListOrigin {
     fn of(rule: &Rule) -> Option<ListOrigin> {
-        let host = || Some(ListOrigin::Host(rule.targets().first()?.address.host().to_owned()));
+        let host = || Some(ListOrigin::Host(rule.targets().first()?.address.host.clone()));
         rule.pool_names().next().cloned().map(ListOrigin::Pool).or_else(host)
     }
 }

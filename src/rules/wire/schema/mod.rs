@@ -199,7 +199,7 @@ fn refuse_grpc_over_http1(
 
     let has_standby_check = data.tree("health").is_some_and(|it| it.at("/standby").is_some());
     let mut checked = targets.iter().filter(|target| target.priority == 0 || !has_standby_check);
-    let plain = checked.find(|target| target.address.scheme == Scheme::Http);
+    let plain = checked.find(|target| matches!(target.address.scheme, Scheme::Http | Scheme::Tcp));
     if let Some(target) = plain {
         let error = InvalidValue::new(format!("{} does not use HTTP/2", target.address));
         let error = error.code(ProblemCode::Conflict).hint("use h2c:// or https://");

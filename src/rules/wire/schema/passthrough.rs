@@ -72,14 +72,14 @@ fn unfit_target(rule: &Rule, carried: Option<Carried>) -> Option<(String, &'stat
     rule.targets().iter().filter(|target| target.weight > 0).find_map(|target| {
         let address = &target.address;
         let (why, hint) = match carried {
-            None if address.is_tcp() => {
+            None if address.scheme == Scheme::Tcp => {
                 ("does not accept HTTP requests", "add the tcp filter, or use http://")
             }
             Some(Carried::Tls) if address.scheme != Scheme::Https => (
                 "does not use TLS, which passthrough requires",
                 "use https://, regardless of the protocol inside TLS",
             ),
-            Some(Carried::Tcp | Carried::TerminatedTls) if !address.is_tcp() => {
+            Some(Carried::Tcp | Carried::TerminatedTls) if address.scheme != Scheme::Tcp => {
                 ("is an HTTP target, but would receive raw TCP data", "use tcp://")
             }
             _ => return None,

@@ -37,16 +37,11 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Inval
         });
     };
 
-    let is_tcp = scheme.eq_ignore_ascii_case("tcp");
-    let scheme = match scheme.to_ascii_lowercase().as_str() {
-        "http" | "tcp" => Scheme::Http,
-        "https" => Scheme::Https,
-        "h2c" => Scheme::H2c,
-        other => {
-            let mut error = wrong("the scheme must be http, https, h2c or tcp");
-            error.hint = did_you_mean(other, &["http", "https", "h2c", "tcp"]);
-            return Err(error);
-        }
+    let scheme = scheme.to_ascii_lowercase();
+    let Some(scheme) = Scheme::parse(&scheme) else {
+        let mut error = wrong("the scheme must be http, https, h2c or tcp");
+        error.hint = did_you_mean(&scheme, &Scheme::ALL.map(Scheme::as_str));
+        return Err(error);
     };
 
     // As in any URL, a single trailing slash is equivalent to an empty path.
@@ -66,18 +61,16 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Inval
 
     let (host, port) = match split_port(authority) {
         Some((host, port)) => (UrlHost::parse(host)?, parse_port(port)?),
-        None if is_tcp => {
-            return Err(wrong("TCP has no default port").hint("add a port, such as :22"));
+        None => {
+            let port = default_port(scheme)
+                .ok_or_else(|| wrong("TCP has no default port").hint("add a port, such as :22"))?;
+            (UrlHost::parse(authority)?, port)
         }
-        None => (UrlHost::parse(authority)?, default_port(scheme)),
     };
     if let Some(why) = refusal(&host) {
         return Err(wrong(why));
     }
 
-    if is_tcp {
-        return Ok(TargetAddress::tcp(&host.plain(), port));
-    }
     Ok(TargetAddress { scheme, host: host.plain(), port, via: None })
 }
 
@@ -137,10 +130,11 @@ fn refusal(host: &UrlHost) -> Option<&'static str> {
     }
 }
 
-fn default_port(scheme: Scheme) -> u16 {
+fn default_port(scheme: Scheme) -> Option<u16> {
     match scheme {
-        Scheme::Http | Scheme::H2c => 80,
-        Scheme::Https => 443,
+        Scheme::Http | Scheme::H2c => Some(80),
+        Scheme::Https => Some(443),
+        Scheme::Tcp => None,
     }
 }
 

@@ -110,7 +110,7 @@ impl RuleSource {
     pub(super) fn resolved_targets(&self) -> Vec<SocketAddr> {
         let targets = self.of_flags.iter().flat_map(|flags| flags.rule.targets());
         let resolved = targets.filter_map(|target| {
-            (target.address.host(), target.address.port).to_socket_addrs().ok()
+            (target.address.host.as_str(), target.address.port).to_socket_addrs().ok()
         });
         resolved.flatten().filter(|address| address.ip().is_loopback()).collect()
     }
@@ -122,7 +122,7 @@ pub(super) fn loopback_targets(rule: &Rule) -> Vec<SocketAddr> {
     for address in rule.written_targets().iter().map(|target| &target.address) {
         let ips: Vec<IpAddr> = match address.literal() {
             Some(ip) => vec![ip.to_canonical()],
-            None if address.host() == "localhost" => {
+            None if address.host == "localhost" => {
                 vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
             }
             None => Vec::new(),
