@@ -10,11 +10,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     // Invariant: the host bits of the address are zero.
-    pub(crate) range: IpNet,
-    /// Whether the range belongs to a `peerAddress` condition, and not to `clientAddress`.
-    /// `FurtherConditions` keeps both in one list, because that type is released API. A second list
-    /// would require a copy of `Rule`.
-    pub(crate) is_for_peers: bool,
+    range: IpNet,
 }
 
 /// A set of networks that looks up addresses by binary search.
@@ -35,7 +31,7 @@ impl Network {
             Some(bits) => IpNet::new(base, bits.parse().ok()?).ok()?.trunc(),
             None => base.into(),
         };
-        Some(Network { range, is_for_peers: false })
+        Some(Network { range })
     }
 
     /// Whether the range contains `address`. An IPv4-mapped IPv6 address is treated as IPv4.
@@ -54,7 +50,7 @@ impl Network {
 
     /// The two ranges that cover all IPv4 and all IPv6 addresses.
     pub fn everywhere() -> Vec<Network> {
-        let all = |range| Network { range, is_for_peers: false };
+        let all = |range| Network { range };
         vec![all(Ipv4Net::default().into()), all(Ipv6Net::default().into())]
     }
 }

@@ -47,6 +47,8 @@ pub enum Domain {
     Written,
     /// A batch of purges.
     Purge,
+    /// A node's traffic summary.
+    Summary,
 }
 
 impl Domain {
@@ -63,6 +65,7 @@ impl Domain {
             Domain::Writer => b"tradewind/writer/v1\0",
             Domain::Written => b"tradewind/written/v1\0",
             Domain::Purge => b"tradewind/purge/v1\0",
+            Domain::Summary => b"tradewind/summary/v1\0",
         }
     }
 }
@@ -85,26 +88,16 @@ impl PrivateKey {
 
     /// Signs a statement of this domain.
     pub fn sign(&self, domain: Domain, statement: &[u8]) -> Signature {
-        self.sign_tagged(&tagged(domain, statement))
-    }
-
-    /// Signs bytes that already begin with a domain tag. This is for tags that cannot be added to
-    /// the released enum `Domain`.
-    pub(crate) fn sign_tagged(&self, bytes: &[u8]) -> Signature {
-        Signature(self.0.sign(bytes).to_bytes())
+        Signature(self.0.sign(&tagged(domain, statement)).to_bytes())
     }
 }
 
 impl PublicKey {
     /// Whether `signature` is a valid signature of this key over `statement` in `domain`.
     pub fn verifies(&self, domain: Domain, statement: &[u8], signature: &Signature) -> bool {
-        self.verifies_tagged(&tagged(domain, statement), signature)
-    }
-
-    pub(crate) fn verifies_tagged(&self, bytes: &[u8], signature: &Signature) -> bool {
         let Ok(key) = VerifyingKey::from_bytes(&self.0) else { return false };
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        key.verify_strict(bytes, &signature).is_ok()
+        key.verify_strict(&tagged(domain, statement), &signature).is_ok()
     }
 
     /// Derives the id of the fleet that has this key as its first cluster key.

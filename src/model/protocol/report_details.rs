@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::follow::RejectedRule;
 use crate::ids::NodeId;
 use crate::ledger::head::Position;
-use crate::ledger::key::{PrivateKey, PublicKey, Signature};
+use crate::ledger::key::{Domain, PrivateKey, PublicKey, Signature};
 use crate::moment::WallTime;
 use crate::rule::ports::NamedPort;
 
@@ -167,7 +167,7 @@ impl SignedSummary {
     /// Signs the summary of this node.
     pub fn new(node: &NodeId, made: WallTime, encoded: Bytes, key: &PrivateKey) -> SignedSummary {
         SignedSummary {
-            signature: key.sign_tagged(&statement(node, made, &encoded)),
+            signature: key.sign(Domain::Summary, &statement(node, made, &encoded)),
             made,
             encoded,
         }
@@ -175,13 +175,12 @@ impl SignedSummary {
 
     /// Whether `node` signed this summary with `key`.
     pub fn is_of(&self, node: &NodeId, key: &PublicKey) -> bool {
-        key.verifies_tagged(&statement(node, self.made, &self.encoded), &self.signature)
+        key.verifies(Domain::Summary, &statement(node, self.made, &self.encoded), &self.signature)
     }
 }
 
 fn statement(node: &NodeId, made: WallTime, encoded: &[u8]) -> Vec<u8> {
-    [b"tradewind/summary/v1\0", node.as_str().as_bytes(), b"\0", &made.0.to_be_bytes(), encoded]
-        .concat()
+    [node.as_str().as_bytes(), b"\0", &made.0.to_be_bytes(), encoded].concat()
 }
 
 /// Maximum traffic summaries in one `IndirectReport`. Each report repeats recent summaries, which

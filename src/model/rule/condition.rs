@@ -49,9 +49,10 @@ pub enum PathMatch {
 /// The less common conditions of an alternative. All conditions that are set must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FurtherConditions {
-    /// The networks of `clientAddress`, followed by those of `peerAddress`. The two are separate
-    /// conditions, and each allows any address if it has no networks.
+    /// The networks of `clientAddress`. An empty list allows any address.
     pub client_addresses: Vec<Network>,
+    /// The networks of `peerAddress`. An empty list allows any address.
+    pub peer_addresses: Vec<Network>,
     /// A regex that must match the whole host, without its port.
     pub host: Option<String>,
     /// Conditions on headers.
@@ -104,30 +105,22 @@ impl FurtherConditions {
     }
 
     /// The networks of `clientAddress` or of `peerAddress`.
-    pub fn networks(&self, party: Party) -> impl Iterator<Item = Network> {
-        let is_for_peers = party == Party::Peer;
-        self.client_addresses
-            .iter()
-            .copied()
-            .filter(move |network| network.is_for_peers == is_for_peers)
-    }
-
-    /// Adds networks to `clientAddress` or to `peerAddress`.
-    pub fn add_networks(&mut self, party: Party, networks: impl IntoIterator<Item = Network>) {
-        let is_for_peers = party == Party::Peer;
-        self.client_addresses
-            .extend(networks.into_iter().map(|network| Network { is_for_peers, ..network }));
+    pub fn networks(&self, party: Party) -> &[Network] {
+        match party {
+            Party::Client => &self.client_addresses,
+            Party::Peer => &self.peer_addresses,
+        }
     }
 
     /// The networks of `clientAddress` and `peerAddress` together.
-    pub fn all_networks(&self) -> &[Network] {
-        &self.client_addresses
+    pub fn all_networks(&self) -> impl Iterator<Item = Network> {
+        self.client_addresses.iter().chain(&self.peer_addresses).copied()
     }
 
     /// The number of conditions that are set.
     pub fn count(&self) -> usize {
-        usize::from(self.networks(Party::Client).next().is_some())
-            + usize::from(self.networks(Party::Peer).next().is_some())
+        usize::from(!self.client_addresses.is_empty())
+            + usize::from(!self.peer_addresses.is_empty())
             + usize::from(self.host.is_some())
             + self.headers.len()
             + self.query.len()

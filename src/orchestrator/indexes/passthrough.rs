@@ -137,7 +137,7 @@ impl Decoded {
     fn networks(&self) -> impl Iterator<Item = Network> {
         let further = self.rule.conditions().flat_map(|condition| &condition.further);
         let all = further.flat_map(|it| it.not.iter().flat_map(|not| &not.further).chain([it]));
-        all.flat_map(|it| it.all_networks()).copied()
+        all.flat_map(|it| it.all_networks())
     }
 }
 

@@ -394,7 +394,7 @@ fn replace_auth_fields(filter: &mut Value, one: &Imported) {
 fn checks_peers(rule: &Rule) -> bool {
     fn names_peers(alternative: &Alternative) -> bool {
         alternative.further.as_ref().is_some_and(|further| {
-            further.networks(Party::Peer).next().is_some() || further.not.iter().any(names_peers)
+            !further.networks(Party::Peer).is_empty() || further.not.iter().any(names_peers)
         })
     }
 

@@ -12,7 +12,7 @@ use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use http::uri::{PathAndQuery, Uri};
 use tradewind_model::rule::{Balance, HashKey};
 use tradewind_routing::balance::sticky::Visit;
-use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_rules::filters::{ReceivedRequest, cookie_pairs};
 
 use super::store::CacheKey;
@@ -23,7 +23,7 @@ use crate::transport::fields::headers::{X_FORWARDED_FOR, X_FORWARDED_HOST, X_FOR
 /// The inputs of a cache key. They come from a client's request or from `explain`.
 pub(crate) struct CacheKeyInputs<'r> {
     pub(crate) route: &'r ActiveRoute,
-    pub(crate) settings: &'r CacheSettings,
+    pub(crate) settings: &'r CacheFilter,
     pub(crate) received: ReceivedRequest<'r>,
     pub(crate) port: Option<&'r str>,
     /// The authority as the client sent it.
@@ -69,7 +69,7 @@ impl<'r> CacheKeyInputs<'r> {
     pub(super) fn of(
         exchange: &'r Exchange,
         route: &'r ActiveRoute,
-        settings: &'r CacheSettings,
+        settings: &'r CacheFilter,
         fields: &'r HeaderMap,
     ) -> CacheKeyInputs<'r> {
         CacheKeyInputs {
@@ -225,13 +225,13 @@ impl KeyPart<'_> {
 }
 
 /// Returns the query without the parameters in `ignoreQuery`, or `None` if no parameter remains.
-pub(crate) fn kept_query<'u>(settings: &CacheSettings, uri: &'u Uri) -> Option<Cow<'u, str>> {
+pub(crate) fn kept_query<'u>(settings: &CacheFilter, uri: &'u Uri) -> Option<Cow<'u, str>> {
     let query = uri.query()?;
     Some(settings.kept_query(query)).filter(|kept| !kept.is_empty() || query.is_empty())
 }
 
 /// Removes the parameters of `ignoreQuery` from the URL for the target.
-pub(crate) fn remove_ignored_query(settings: &CacheSettings, outgoing: &mut OutgoingUrl) {
+pub(crate) fn remove_ignored_query(settings: &CacheFilter, outgoing: &mut OutgoingUrl) {
     if settings.ignore_query.is_empty() {
         return;
     }

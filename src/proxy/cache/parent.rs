@@ -15,7 +15,7 @@ use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::unstored::Unstored;
 use tradewind_routing::matching::table::Matched;
 
@@ -102,9 +102,7 @@ impl ChildRequest {
         let request = KeyedRequest {
             key: key_at_parent(&query, exchange),
             credentials: Credentials::of(&exchange.parts.headers, query.is_authenticated),
-            settings: Arc::new(
-                CacheSettings { ttl, stale_if_error, ..CacheSettings::default() }.into(),
-            ),
+            settings: Arc::new(CacheFilter { ttl, stale_if_error, ..CacheFilter::default() }),
             set: route.payload.upstreams[target].set,
             named_target: Some(target),
             revalidates: query.revalidates,

@@ -1,7 +1,6 @@
 //! The settings of the filter `cache`. `rules/filters/kinds/cache.rs` reads them from rules.
 
 use std::borrow::Cow;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,22 +12,6 @@ use super::session_cookies::SessionCookies;
 /// All settings of a `cache` filter. The default equals `cache: {}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheFilter {
-    /// The settings of `CacheSettings`, which is a separate type because it is part of the released
-    /// API.
-    pub basic: CacheSettings,
-    /// The cookies that make a response personal, if the rule specifies them.
-    pub session_cookies: Option<SessionCookies>,
-    /// The clients that may send `PURGE`.
-    pub purge_from: Vec<Network>,
-    /// The default for responses that have no `stale-while-revalidate` directive.
-    pub stale_while_revalidate: Option<Duration>,
-    /// The longest lifetime of errors other than 404 and 410, if the rule specifies it.
-    pub error_ttl: Option<Duration>,
-}
-
-/// The basic settings of a `cache` filter. The default is that of `cache: {}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CacheSettings {
     /// The lifetime for 200, 301 and 308 responses that specify none themselves.
     pub ttl: Option<Duration>,
     /// How long a stale response is served while targets fail, if the rule specifies it.
@@ -39,6 +22,14 @@ pub struct CacheSettings {
     pub parent: ParentChoice,
     /// Whether the filter turns off the cache of a less specific filter.
     pub off: bool,
+    /// The cookies that make a response personal, if the rule specifies them.
+    pub session_cookies: Option<SessionCookies>,
+    /// The clients that may send `PURGE`.
+    pub purge_from: Vec<Network>,
+    /// The default for responses that have no `stale-while-revalidate` directive.
+    pub stale_while_revalidate: Option<Duration>,
+    /// The longest lifetime of errors other than 404 and 410, if the rule specifies it.
+    pub error_ttl: Option<Duration>,
 }
 
 /// Where a node sends a request that its cache cannot answer.
@@ -53,7 +44,7 @@ pub enum ParentChoice {
     Region(Arc<str>),
 }
 
-impl CacheSettings {
+impl CacheFilter {
     /// The query without the parameters of `ignoreQuery`. The others keep their order and spelling.
     pub fn kept_query<'q>(&self, query: &'q str) -> Cow<'q, str> {
         let is_ignored = |pair: &str| self.ignores(pair.split_once('=').map_or(pair, |it| it.0));
@@ -74,29 +65,9 @@ impl CacheSettings {
     }
 }
 
-impl FilterSettings for CacheSettings {
-    fn equals(&self, other: &dyn FilterSettings) -> bool {
-        same(self, other)
-    }
-}
-
 impl FilterSettings for CacheFilter {
     fn equals(&self, other: &dyn FilterSettings) -> bool {
         same(self, other)
-    }
-}
-
-impl From<CacheSettings> for CacheFilter {
-    fn from(basic: CacheSettings) -> CacheFilter {
-        CacheFilter { basic, ..CacheFilter::default() }
-    }
-}
-
-impl Deref for CacheFilter {
-    type Target = CacheSettings;
-
-    fn deref(&self) -> &CacheSettings {
-        &self.basic
     }
 }
 
@@ -107,7 +78,7 @@ mod tests {
     #[test]
     fn ignored_query_parameters_are_stripped() {
         let ignore_query = vec!["utm_*".to_owned(), "fbclid".to_owned()];
-        let settings = CacheSettings { ignore_query, ..CacheSettings::default() };
+        let settings = CacheFilter { ignore_query, ..CacheFilter::default() };
         for (query, kept) in [
             ("b=2&utm_source=x&a=%31&fbclid", "b=2&a=%31"),
             ("utm_=1&fbclid=2", ""),

@@ -125,7 +125,7 @@ impl FurtherMatcher {
         let texts = |texts: &[TextMatch]| {
             texts.iter().map(TextMatcher::compile).collect::<Result<Vec<_>, _>>()
         };
-        let networks = |party| NetworkSet::new(&Vec::from_iter(conditions.networks(party)));
+        let networks = |party| NetworkSet::new(conditions.networks(party));
 
         Ok(FurtherMatcher {
             clients: networks(Party::Client),

@@ -36,7 +36,7 @@ pub(crate) fn of(alternative: &Alternative) -> String {
 
     if let Some(further) = further {
         for (party, word) in [(Party::Client, "from"), (Party::Peer, "through")] {
-            let networks = Vec::from_iter(further.networks(party).map(|it| it.to_string()));
+            let networks = Vec::from_iter(further.networks(party).iter().map(|it| it.to_string()));
             if !networks.is_empty() {
                 parts.push(format!("{word} {}", first_few(networks.into_iter(), ", ")));
             }

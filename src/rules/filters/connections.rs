@@ -2,7 +2,7 @@
 //!
 //! A node sees only the address of the client and the server name of such a connection.
 
-use tradewind_model::rule::condition::{FurtherConditions, Party};
+use tradewind_model::rule::condition::FurtherConditions;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::{Alternative, Filter, PathMatch};
 use tradewind_routing::matching::matcher::MatchInput;
@@ -84,15 +84,13 @@ fn possibly(conditions: &[Alternative]) -> ProtectingConditions {
 /// Drops the parts of a condition that need a request.
 fn widen_to_connection(condition: &Alternative) -> Alternative {
     let further = condition.further.as_ref().map(|further| {
-        let mut widened = FurtherConditions {
+        Box::new(FurtherConditions {
+            client_addresses: further.client_addresses.clone(),
+            peer_addresses: further.peer_addresses.clone(),
             host: further.host.clone(),
             not: about_connections(&further.not),
             ..FurtherConditions::default()
-        };
-        for party in [Party::Client, Party::Peer] {
-            widened.add_networks(party, further.networks(party));
-        }
-        Box::new(widened)
+        })
     });
 
     Alternative { scheme: condition.scheme, further, ..Alternative::default() }

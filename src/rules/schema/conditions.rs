@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
 use tradewind_model::network::Network;
-use tradewind_model::rule::condition::{FurtherConditions, Party, TextCondition, TextMatch};
+use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
 use tradewind_routing::matching::expression;
 use tradewind_routing::matching::expression::RegexRefused;
@@ -107,19 +107,15 @@ fn further(
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> FurtherConditions {
-    let mut further = FurtherConditions::default();
-    for (key, party) in [("clientAddress", Party::Client), ("peerAddress", Party::Peer)] {
-        let networks = section.read_list(key, CLIENT_ADDRESSES, network, findings);
-        further.add_networks(party, networks);
-    }
-
+    let client_addresses = section.read_list("clientAddress", CLIENT_ADDRESSES, network, findings);
+    let peer_addresses = section.read_list("peerAddress", CLIENT_ADDRESSES, network, findings);
     let host = |text: &str| regex(text, state, expression::compiled_bytes);
     let host = section.read("hostRegex", host, findings);
     let headers = texts(section, ("headerText", header_name), state, findings);
     let query = texts(section, ("queryText", decoded_name), state, findings);
     // The recursion ends, because a condition inside `not` has no `not` field.
     let not = list(section, ("not", CONDITIONS), state, findings);
-    FurtherConditions { host, headers, query, not, ..further }
+    FurtherConditions { client_addresses, peer_addresses, host, headers, query, not }
 }
 
 /// Reads the name of a header or of a parameter.

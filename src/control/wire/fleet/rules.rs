@@ -247,7 +247,7 @@ fn describe_alternative(alternative: &Alternative) -> Option<String> {
     parts.extend(alternative.scheme.map(|scheme| format!("over {}", scheme.as_str())));
 
     if let Some(further) = &alternative.further {
-        let first = |(party, word)| Some(format!("{word} {}", further.networks(party).next()?));
+        let first = |(party, word)| Some(format!("{word} {}", further.networks(party).first()?));
         let named = [(Party::Client, "from"), (Party::Peer, "through")].map(first);
         let more = further.count() - named.iter().flatten().count();
         parts.extend(named.into_iter().flatten());

@@ -414,7 +414,7 @@ fn is_for_some_clients(route: &ActiveRoute, asked: &MatchInput<'_>) -> bool {
 
 fn has_client_address(alternative: &Alternative) -> bool {
     alternative.further.as_ref().is_some_and(|further| {
-        !further.all_networks().is_empty() || further.not.iter().any(has_client_address)
+        further.all_networks().next().is_some() || further.not.iter().any(has_client_address)
     })
 }
 

@@ -9,7 +9,7 @@ use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS};
 use tradewind_model::rule::Filter;
 use tradewind_routing::cache::freshness::MAX_UNCONFIRMED;
 use tradewind_routing::cache::session_cookies::SessionCookies;
-use tradewind_routing::cache::settings::{CacheFilter, CacheSettings, ParentChoice};
+use tradewind_routing::cache::settings::{CacheFilter, ParentChoice};
 
 use crate::filters::active::Activation;
 use crate::filters::{
@@ -69,9 +69,17 @@ fn read(
         );
     }
 
-    let basic = CacheSettings { ttl, stale_if_error, ignore_query, parent, off };
-    let filter =
-        CacheFilter { basic, session_cookies, purge_from, stale_while_revalidate, error_ttl };
+    let filter = CacheFilter {
+        ttl,
+        stale_if_error,
+        ignore_query,
+        parent,
+        off,
+        session_cookies,
+        purge_from,
+        stale_while_revalidate,
+        error_ttl,
+    };
     Some(Filter::Other(Arc::new(filter)))
 }
 
