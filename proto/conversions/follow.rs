@@ -46,7 +46,7 @@ message!(Welcome {
     summary_interval: summary_interval_ms = Millis,
     orchestrators = AsIs,
 }, read = |_, message| field::valid(message.beacon_interval_ms > 0, "beacon_interval_ms"));
-message!(SummaryBudget { interval: interval_ms = Millis, rules, needs_rules: _ });
+message!(SummaryBudget { interval: interval_ms = Millis, rules });
 message!(Settled as proto::SettledOverride { mark = Required, outcome, why = Reason });
 message!(RelayList as proto::Relays {
     relays = AtMost(limits::RELAYS),

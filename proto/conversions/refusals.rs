@@ -1,7 +1,7 @@
-//! The refusals in a traffic summary as a protobuf message of less than 1 KiB.
+//! The refusals in a traffic summary as a protobuf message.
 //!
-//! Each list has its own share of the room, and what does not fit is left out from its end. The
-//! first entry of a list is always sent. Causes of later releases are skipped.
+//! Causes that do not fit are left out from the end of their list, but the first is always sent.
+//! Causes of later releases are skipped.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::clients::{ClientSample, ClientSet, EMPTY_SLOT, SAMPLE_SLOTS};
@@ -15,10 +15,8 @@ use crate::codecs::{AsIs, EmptyIsNone, Fitting};
 use crate::convert::Field;
 use crate::{codecs, field, fields, message, v1 as proto};
 
-/// The room for the refusals of all rules together, for those of each rule, and for sites.
+/// The room for the refusals of all rules together.
 const CAUSES_BYTES: usize = 200;
-const RULES_BYTES: usize = 440;
-const SITES_BYTES: usize = 200;
 /// The room for the causes of one rule.
 const RULE_CAUSES_BYTES: usize = 160;
 
@@ -26,11 +24,12 @@ message!(RefusalSummary {
     refused,
     by_status: StatusClasses { 0: by_status },
     causes = KnownCauses(CAUSES_BYTES),
-    rules = Fitting(RULES_BYTES),
-    sites = Fitting(SITES_BYTES),
     has_more_sites: more_sites,
-}, written = |summary, message| message.more_sites |= message.sites.len() < summary.sites.len());
-message!(RuleRefusals { rule, answered, causes = KnownCauses(RULE_CAUSES_BYTES), limited });
+});
+message!((RuleId, RuleRefusals) as proto::RuleRefusals {
+    0: rule,
+    1: RuleRefusals { answered, causes = KnownCauses(RULE_CAUSES_BYTES), limited },
+});
 message!(Refusals {
     reason: RefusalReason { cause, by = EmptyIsNone },
     requests,

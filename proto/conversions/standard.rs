@@ -6,7 +6,7 @@ use tradewind_model::ledger::overrides::{AuthorCertificate, Override, OverrideMa
 use tradewind_model::ledger::record::Record;
 use tradewind_model::ledger::writer::{WriterCertificate, WriterSignature};
 use tradewind_model::protocol::follow::Hello;
-use tradewind_model::reports::traffic::{Requests as RequestCounts, RuleTraffic};
+use tradewind_model::reports::traffic::Requests as RequestCounts;
 
 use crate::convert::Field;
 use crate::error::WireError;
@@ -32,5 +32,5 @@ macro_rules! from_and_try_from {
 
 from_and_try_from! {
     Position Head SignedHead Beacon Branch KeyLink Record Override OverrideMark AuthorCertificate
-    WriterCertificate WriterSignature Hello RequestCounts RuleTraffic
+    WriterCertificate WriterSignature Hello RequestCounts
 }

@@ -1,4 +1,5 @@
-//! A traffic summary. `tradewind-control` cuts the message to its size.
+//! A traffic summary. `tradewind-control` spreads its rules over the lists of the message, and cuts
+//! the message to its size.
 
 use std::time::Duration;
 
@@ -11,12 +12,12 @@ use tradewind_model::reports::cache_traffic::{
 };
 use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
-use tradewind_model::reports::outcome_counts::MAX_LISTED_TARGETS;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::reports::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
 use tradewind_model::reports::responses::{PLACES, Responses};
+use tradewind_model::reports::summary::{RolloutFigures, TrafficSummary};
 use tradewind_model::reports::traffic::{
-    Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
-    TargetTraffic, TrafficSummary,
+    Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 
 use super::values::{parsed, without_last_zeros};
@@ -39,10 +40,9 @@ message!(TrafficSummary {
     window: window_ms = Millis,
     total = OrDefault,
     latencies,
-    rules,
+    rules: _,
     distances = SendFirst(DISTANCES),
     rollouts,
-    takes_rollouts,
     made: made_ms,
     expiring = SendFirst(EXPIRING),
     refused = SendFirst(REFUSED),
@@ -52,14 +52,14 @@ message!(TrafficSummary {
     not_ready = SkipInvalid,
     file_certificates,
     cache,
-});
+    details: outcomes,
+},
+// An orchestrator omits a node from rollouts unless this is set.
+written = |_, message| message.takes_rollouts = true);
 message!(Requests as proto::RequestCounts { answered, failed });
-message!(RuleTraffic {
-    rule,
-    version = EmptyIsNone,
-    requests = OrDefault,
-    failed_with,
-    targets = SendFirst(MAX_LISTED_TARGETS),
+message!((RuleId, RuleTraffic) as proto::RuleTraffic {
+    0: rule,
+    1: RuleTraffic { version = EmptyIsNone, requests = OrDefault, failed_with, targets },
 });
 message!(TargetTraffic {
     place,
@@ -71,11 +71,17 @@ message!(RolloutFigures {
     rule,
     version,
     uses_new,
-    now: Figures { requests = OrDefault, latencies, responses },
-    before: Figures {
-        requests: requests_before = OrDefault,
-        latencies: latencies_before,
-        responses: responses_before,
+    now: ObservedTraffic {
+        figures: Figures { requests = OrDefault, latencies, responses },
+        outcomes: _,
+    },
+    before: ObservedTraffic {
+        figures: Figures {
+            requests: requests_before = OrDefault,
+            latencies: latencies_before,
+            responses: responses_before,
+        },
+        outcomes: _,
     },
     waiting,
 });
@@ -84,6 +90,7 @@ message!((String, WallTime) as proto::Expiry {
     0: what = WriteRead(SendFirst(TEXT_BYTES), AtMost(WORD_BYTES)),
     1: expires_ms,
 });
+// Without `redacted`, a receiver may hash the name of the client again.
 message!(RefusedClient {
     rule,
     limit,
@@ -107,16 +114,18 @@ message!(FileCertificate { name = AsIs, ends: expires_ms, is_ending: ending });
 
 message!(CacheSummary {
     total = OrDefault,
-    rules,
     size: CacheSize { bytes = AsIs, limit_bytes = AsIs, entries = AsIs },
 });
 message!(CacheRequests { by_result, hidden_failures });
 message!(
-    RuleCacheTraffic { rule, requests = OrDefault, unstored: _ },
-    written = |traffic, message| {
+    (RuleId, RuleCacheTraffic) as proto::RuleCacheTraffic {
+        0: rule,
+        1: RuleCacheTraffic { requests = OrDefault, unstored: _ },
+    },
+    written = |(_, traffic), message| {
         (message.unstored_reason, message.unstored) = traffic.unstored.clone().unwrap_or_default();
     },
-    read = |traffic, message| {
+    read = |(_, traffic), message| {
         let reason = field::word(message.unstored_reason.clone(), "unstored_reason")?;
         let count = field::number(message.unstored, "unstored")?;
         traffic.unstored = (count > 0).then_some((reason, count));

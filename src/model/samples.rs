@@ -20,6 +20,8 @@ use crate::ledger::overrides::{AuthorCertificate, Override};
 use crate::ledger::record::{Body, Record};
 use crate::moment::{Moment, WallTime};
 use crate::protocol::follow::{FeedState, Hello, Path, Report};
+use crate::reports::summary::{NodeDetails, RuleSummary, TrafficSummary};
+use crate::reports::traffic::RuleTraffic;
 use crate::rule::{Action, Rule, Scheme, Target, TargetAddress};
 
 pub fn key(seed: u8) -> PrivateKey {
@@ -170,4 +172,19 @@ pub fn forwarding(weights: &[u32]) -> Rule {
         ..Target::new(address(port))
     });
     Rule { alternatives: Vec::new(), ..Rule::new(Action::Forward(targets.collect())) }
+}
+
+/// The entry of a rule that has only traffic.
+pub fn rule_traffic(id: RuleId, traffic: RuleTraffic) -> RuleSummary {
+    RuleSummary { traffic: Some(traffic), ..RuleSummary::new(id) }
+}
+
+/// The traffic of the first rule in a summary.
+pub fn first_traffic(summary: &mut TrafficSummary) -> &mut RuleTraffic {
+    summary.rules[0].traffic.get_or_insert_default()
+}
+
+/// A copy of a summary with these details.
+pub fn with_details(summary: &TrafficSummary, details: &NodeDetails) -> TrafficSummary {
+    TrafficSummary { details: Some(details.clone()), ..summary.clone() }
 }

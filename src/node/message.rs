@@ -15,7 +15,7 @@ use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::reports::budget::SummaryBudget;
-use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::rate_limit::UsageReport;
 
 use super::activation::Activated;
@@ -60,7 +60,7 @@ pub(crate) enum DriverMessage {
     /// Purges that this node must issue itself, because no orchestrator has accepted them.
     Purge { purges: Vec<Purge>, is_awaited: bool, reply: PurgeReply },
     /// The latest traffic summary, for the node's next report.
-    Traffic(Box<TrafficReport>),
+    Traffic(Box<TrafficSummary>),
     /// The neighbours and targets of this node, for its next report.
     Links(Arc<NodeLinks>),
     /// Reports of how much of the shared rate limits clients have used.

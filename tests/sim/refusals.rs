@@ -22,7 +22,7 @@ use tradewind_model::reports::refusal::RefusalCause::{
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
-use tradewind_model::reports::traffic::TrafficSummary;
+use tradewind_model::reports::summary::{RuleSummary, TrafficSummary};
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 use tradewind_test_support::{seed_or, sized};
 
@@ -253,7 +253,7 @@ impl TrafficSimulation {
         let Some(rule) = rule else { return };
         let client = IpAddr::from(Ipv4Addr::from_bits(client));
         let node = &mut self.counted[self.rng.random_range(0..NODES)];
-        let counted = node.entry(rule).or_insert_with(|| RuleRefusals::new(id(rule)));
+        let counted = node.entry(rule).or_default();
         counted.answered += u64::from(refusal != Some(NoRule));
         if rule == "api" {
             counted.limited.insert(client, 0, refusal == Some(RateLimit));
@@ -267,14 +267,18 @@ impl TrafficSimulation {
 
     fn report(&mut self) {
         for (number, rules) in std::mem::take(&mut self.counted).into_iter().enumerate() {
-            let rules = rules.into_values().collect();
+            let rules = rules.into_iter().map(|(rule, refusals)| RuleSummary {
+                refusals: Some(refusals),
+                ..RuleSummary::new(id(rule))
+            });
             let summary = TrafficSummary {
                 window: Duration::from_secs(1),
-                refusals: Some(RefusalSummary { rules, ..RefusalSummary::default() }),
+                rules: rules.collect(),
+                refusals: Some(RefusalSummary::default()),
                 ..TrafficSummary::default()
             };
             let node = NodeId::parse(&format!("n{number}")).unwrap();
-            self.traffic.add_summary(&node, "fra", &summary, None, self.now());
+            self.traffic.add_summary(&node, "fra", &summary, self.now());
         }
     }
 

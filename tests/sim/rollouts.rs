@@ -11,9 +11,9 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{ObservedTraffic, OutcomeSummary, Symptom};
+use tradewind_model::reports::outcome_counts::{ObservedTraffic, Symptom};
 use tradewind_model::reports::responses::Responses;
-use tradewind_model::reports::traffic::{RolloutFigures, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, RolloutFigures, TrafficSummary};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_model::samples::{id, s};
 use tradewind_test_support::sized;
@@ -86,24 +86,16 @@ impl Node {
         new
     }
 
-    fn report(
-        &self,
-        new: &ObservedTraffic,
-        version: Version,
-        uses_new: bool,
-    ) -> (TrafficSummary, OutcomeSummary) {
-        let (now, before, waiting) =
-            (self.now.figures, self.before.figures, self.waiting.len() as u32);
+    fn report(&self, new: &ObservedTraffic, version: Version, uses_new: bool) -> TrafficSummary {
+        let (now, before, waiting) = (self.now, self.before, self.waiting.len() as u32);
         let rollouts =
             vec![RolloutFigures { rule: id("shop"), version, uses_new, now, before, waiting }];
-        let summary = TrafficSummary {
+        TrafficSummary {
             total: new.figures.requests,
             rollouts,
-            takes_rollouts: true,
+            details: Some(NodeDetails { total: new.outcomes, ..NodeDetails::default() }),
             ..TrafficSummary::default()
-        };
-        let rollouts = vec![(id("shop"), [self.now.outcomes, self.before.outcomes])];
-        (summary, OutcomeSummary { total: new.outcomes, rollouts, ..OutcomeSummary::default() })
+        }
     }
 }
 
@@ -163,8 +155,8 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
                 if uses_new { fault } else { Fault::None },
                 second,
             );
-            let (summary, outcomes) = node.report(&new, version, uses_new);
-            traffic.add_summary(&node.member.node, "", &summary, Some(&outcomes), s(second));
+            let summary = node.report(&new, version, uses_new);
+            traffic.add_summary(&node.member.node, "", &summary, s(second));
         }
         let members: Vec<Member> = nodes.iter().map(|node| node.member.clone()).collect();
         let region =

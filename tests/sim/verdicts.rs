@@ -580,15 +580,9 @@ impl FaultSimulation {
         for (number, node) in
             self.nodes.iter_mut().enumerate().skip(usize::from(self.node_died.is_some()))
         {
-            let (summary, outcomes) = node.summarize(&self.services, budget, s(self.second));
+            let summary = node.summarize(&self.services, budget, s(self.second));
             let name = NodeId::parse(&format!("n{number}")).unwrap();
-            self.traffic.add_summary(
-                &name,
-                REGIONS[number % 2].0,
-                &summary,
-                Some(&outcomes),
-                s(self.second),
-            );
+            self.traffic.add_summary(&name, REGIONS[number % 2].0, &summary, s(self.second));
         }
     }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::fault_locations::{RequestSample, RuleFaultLocations};
-use tradewind_model::reports::outcome_counts::{RuleOutcomes, Symptom};
+use tradewind_model::reports::fault_locations::RequestSample;
+use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+use tradewind_model::reports::summary::TrafficSummary;
 
 use super::samples::RuleSamples;
 
@@ -60,29 +61,27 @@ struct SamplingCandidate {
 }
 
 impl Sampler {
-    /// Returns what each rule's bad requests have in common, to be reported together with
-    /// `outcomes`.
+    /// Adds to `summary` what each rule's bad requests have in common.
     ///
     /// `take_samples(rule, count)` returns the collected samples of a rule, or `None` if the rule
     /// no longer exists. It also requests samples of the rule's next `count` requests.
     pub fn summarize(
         &mut self,
-        outcomes: &[RuleOutcomes],
+        summary: &mut TrafficSummary,
         mut take_samples: impl FnMut(&RuleId, u16) -> Option<Vec<RequestSample>>,
         now: Moment,
-    ) -> Vec<RuleFaultLocations> {
-        for rule in outcomes {
-            self.count(rule, now);
+    ) {
+        for (rule, listed) in summary.outcomes() {
+            self.count(rule, &listed.outcomes, now);
         }
         self.choose_examined(now);
 
         // Divide the learning samples among the rules, and count the rules beyond the limit.
-        let share = (LEARNING_SAMPLES / outcomes.len().max(1))
+        let share = (LEARNING_SAMPLES / summary.outcomes().count().max(1))
             .clamp(MIN_LEARNING_SAMPLES, MAX_LEARNING_SAMPLES) as u16;
         let mut surplus = self.sampled.len().saturating_sub(MAX_LEARNED_RULES + 2 * MAX_RULES);
 
         // Examine the chosen rules, learn the paths of the others, and drop idle rules.
-        let mut reported = Vec::new();
         self.sampled.retain(|rule, Sampled { samples, last_request }| {
             let places = if self.candidates.get(rule).is_some_and(|it| it.is_examined) {
                 let Some(new) = take_samples(rule, SAMPLES_PER_SUMMARY) else { return false };
@@ -97,11 +96,11 @@ impl Sampler {
                 samples.learn(&[], now)
             };
 
-            reported.extend(places.map(|places| RuleFaultLocations { rule: rule.clone(), places }));
+            if places.is_some() {
+                summary.rule_mut(rule).fault_locations = places;
+            }
             true
         });
-
-        reported
     }
 
     fn choose_examined(&mut self, now: Moment) {
@@ -127,7 +126,7 @@ impl Sampler {
         }
     }
 
-    fn count(&mut self, RuleOutcomes { rule, outcomes, .. }: &RuleOutcomes, now: Moment) {
+    fn count(&mut self, rule: &RuleId, outcomes: &Outcomes, now: Moment) {
         if self.sampled.len() < MAX_LEARNED_RULES || self.sampled.contains_key(rule) {
             self.sampled.entry(rule.clone()).or_default().last_request = now;
         }

@@ -95,7 +95,8 @@ impl ReportedAuthFault<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::reports::traffic::TrafficSummary;
+
+    use tradewind_model::reports::summary::TrafficSummary;
 
     use super::*;
 
@@ -114,13 +115,7 @@ mod tests {
         let mut traffic = FleetTraffic::default();
         let mut report = |node: &str, problems: &[AuthProblem]| {
             let summary = TrafficSummary { auth_problems: problems.to_vec(), ..Default::default() };
-            traffic.add_summary(
-                &NodeId::parse(node).unwrap(),
-                "fra",
-                &summary,
-                None,
-                Moment::START,
-            );
+            traffic.add_summary(&NodeId::parse(node).unwrap(), "fra", &summary, Moment::START);
             auth_problems(&traffic, Moment::START)
         };
 

@@ -167,7 +167,8 @@ fn rate_change(traffic: &FleetTraffic, since: u64, now: Moment) -> Option<RateCh
 mod tests {
     use std::time::Duration;
 
-    use tradewind_model::reports::traffic::{Requests, TrafficSummary};
+    use tradewind_model::reports::summary::TrafficSummary;
+    use tradewind_model::reports::traffic::Requests;
     use tradewind_model::samples::s;
 
     use super::*;
@@ -185,7 +186,7 @@ mod tests {
                     total: Requests { answered, failed: 0 },
                     ..Default::default()
                 };
-                traffic.add_summary(&NodeId::parse(name).unwrap(), name, &summary, None, s(second));
+                traffic.add_summary(&NodeId::parse(name).unwrap(), name, &summary, s(second));
             }
         }
         lost_visitors(&traffic, &drained_nodes(&traffic, |_, _| is_drained, s(140)), s(140))

@@ -47,7 +47,8 @@ mod tests {
     use std::time::Duration;
 
     use tradewind_model::ids::NodeId;
-    use tradewind_model::reports::traffic::{RefusedClient, TrafficSummary};
+    use tradewind_model::reports::summary::TrafficSummary;
+    use tradewind_model::reports::traffic::RefusedClient;
 
     use super::*;
 
@@ -68,7 +69,7 @@ mod tests {
                 refused: vec![refused("a", 10), refused("b", 4)],
                 ..TrafficSummary::default()
             };
-            traffic.add_summary(&NodeId::parse(node).unwrap(), "", &summary, None, now);
+            traffic.add_summary(&NodeId::parse(node).unwrap(), "", &summary, now);
         }
 
         let texts: Vec<String> =

@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome_counts::{ObservedTraffic, OutcomeSummary, Outcomes};
-use tradewind_model::reports::traffic::{Figures, RolloutFigures, TrafficSummary};
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
+use tradewind_model::reports::summary::{RolloutFigures, TrafficSummary};
+use tradewind_model::reports::traffic::Figures;
 
 use super::super::times::TIMES;
 
@@ -118,25 +119,14 @@ pub enum Others {
 }
 
 impl RolloutTraffic {
-    /// Adds a summary that a node has sent, with its outcomes if the node reports them.
-    pub(crate) fn add_summary(
-        &mut self,
-        node: &NodeId,
-        summary: &TrafficSummary,
-        outcomes: Option<&OutcomeSummary>,
-        now: Moment,
-    ) {
-        if !summary.takes_rollouts {
-            self.nodes.remove(node);
-            return;
-        }
-
+    /// Adds a summary that a node has sent.
+    pub(crate) fn add_summary(&mut self, node: &NodeId, summary: &TrafficSummary, now: Moment) {
         if self.nodes.len() >= limits::FOLLOWERS && !self.nodes.contains_key(node) {
             self.nodes.retain(|_, reported| now.since(reported.at) < TIMES.traffic_retention);
         }
 
         // Update the node's request rate, and drop its expired reports.
-        let requests = outcomes.map_or(summary.total.answered, |it| it.total.requests);
+        let requests = summary.total_outcomes().requests;
         let rate = requests as f64 / summary.window.as_secs_f64().max(1.0);
         let first = || NodeRollouts { at: now, rate, requests: 0, rules: BTreeMap::new() };
         let reported = self.nodes.entry(node.clone()).or_insert_with(first);
@@ -153,15 +143,9 @@ impl RolloutTraffic {
                 continue;
             }
 
-            let mut all_outcomes = outcomes.iter().flat_map(|outcomes| &outcomes.rollouts);
-            let own_outcomes = all_outcomes.find(|(rule, _)| *rule == figures.rule);
-            let own_outcomes = own_outcomes.map(|(_, outcomes)| *outcomes).unwrap_or_default();
-
-            let mut all_refusals = summary.refusals.iter().flat_map(|refusals| &refusals.rules);
-            let own_refusals = all_refusals.find(|refusals| refusals.rule == figures.rule);
-            let unmatched = own_refusals.map_or(0, |refusals| refusals.unmatched());
-
-            reported.add(node, figures, unmatched, own_outcomes);
+            let own = summary.rules.iter().find(|rule| rule.id == figures.rule);
+            let refusals = own.and_then(|rule| rule.refusals.as_ref());
+            reported.add(node, figures, refusals.map_or(0, |refusals| refusals.unmatched()));
         }
     }
 
@@ -170,8 +154,7 @@ impl RolloutTraffic {
         self.nodes.remove(node);
     }
 
-    /// Returns the number of requests in a node's last summary, or `None` if the node does not
-    /// support rollouts.
+    /// Returns the number of requests in a node's last summary, or `None` if it has sent none.
     pub fn requests(&self, node: &NodeId) -> Option<u64> {
         self.nodes.get(node).map(|reported| reported.requests)
     }
@@ -238,19 +221,12 @@ impl RolloutTraffic {
 }
 
 impl NodeRollouts {
-    fn add(
-        &mut self,
-        node: &NodeId,
-        new: &RolloutFigures,
-        unmatched: u64,
-        [now, before]: [Outcomes; 2],
-    ) {
-        let now = ObservedTraffic { figures: new.now, outcomes: now };
-        let before = ObservedTraffic { figures: new.before, outcomes: before };
+    fn add(&mut self, node: &NodeId, new: &RolloutFigures, unmatched: u64) {
+        let RolloutFigures { now, before, .. } = *new;
 
         // Find the node's request rate from before the rollout.
         let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
-        let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
+        let of_rule = before.figures.requests.answered as f64 / MAX_BASELINE_SECONDS;
         let rate_before = earlier.map_or(self.rate.max(of_rule), |stage| stage.rate_before);
 
         // Check whether the node has lost most of its clients in this stage.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tradewind_model::ledger::certificate::{NameOrigin, Sealed, SealingKeyId};
 use tradewind_model::reports::expiry::FileCertificates;
-use tradewind_model::reports::traffic::TrafficSummary;
+use tradewind_model::reports::summary::TrafficSummary;
 
 use super::CertificateState::{Expired, Expiring, Failing, Ordering, Uncovered, Valid};
 use super::*;
@@ -43,7 +43,6 @@ fn fleet(ordered: &[CertificateStatus], nodes: &[Option<FileCertificates>]) -> C
             &NodeId::parse(&format!("n{number}")).unwrap(),
             "",
             &summary,
-            None,
             Moment::START,
         );
     }

@@ -5,9 +5,11 @@ use std::time::Duration;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::reports::traffic::{
-    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
+use tradewind_model::samples::{first_traffic, rule_traffic};
 
 use super::*;
 use crate::traffic::overview::{Overview, Rules};
@@ -21,7 +23,8 @@ fn summary(answered: u64, failed: u64, state: TargetCondition) -> TrafficSummary
     let targets = vec![TargetTraffic { place: 1, attempts, latencies, state }];
     let rule = RuleId::parse("shop").unwrap();
     let version = Version::new(3);
-    let rules = vec![RuleTraffic { rule, version, requests, failed_with: 502, targets }];
+    let rules =
+        vec![rule_traffic(rule, RuleTraffic { version, requests, failed_with: 502, targets })];
     let window = Duration::from_secs(1);
     TrafficSummary { window, total: requests, latencies, rules, ..TrafficSummary::default() }
 }
@@ -42,14 +45,12 @@ fn traffic_is_summed_by_region_over_sliding_window() {
             &node("fra1"),
             "fra",
             &summary(10, 0, TargetCondition::Used),
-            None,
             at(second),
         );
         traffic.add_summary(
             &node("iad1"),
             "iad",
             &summary(30, 3, TargetCondition::Ejected),
-            None,
             at(second),
         );
     }
@@ -78,7 +79,6 @@ fn hourly_history_shows_gaps_for_missing_reports() {
             &node("fra1"),
             "fra",
             &summary(1, 0, TargetCondition::Used),
-            None,
             at(second),
         );
     }
@@ -99,7 +99,7 @@ fn target_is_unreachable_only_when_all_nodes_fail() {
         let is_dead = (10..15).contains(&second);
         let (failed, state) =
             if is_dead { (10, TargetCondition::Ejected) } else { (0, TargetCondition::Used) };
-        traffic.add_summary(&node("fra1"), "fra", &summary(10, failed, state), None, at(second));
+        traffic.add_summary(&node("fra1"), "fra", &summary(10, failed, state), at(second));
         assert_eq!(refused(&traffic, second), is_dead && second > 10, "after {second} s");
     }
 
@@ -108,14 +108,12 @@ fn target_is_unreachable_only_when_all_nodes_fail() {
             &node("iad1"),
             "iad",
             &summary(1, 1, TargetCondition::Ejected),
-            None,
             at(second),
         );
         traffic.add_summary(
             &node("fra1"),
             "fra",
             &summary(5, 0, TargetCondition::Used),
-            None,
             at(second),
         );
         assert!(!refused(&traffic, second), "one region reaches it");
@@ -127,10 +125,10 @@ fn slow_target_stays_above_latency_baseline_for_minutes() {
     let mut traffic = FleetTraffic::default();
     let mut with = |second: u64, ms: u64| {
         let mut summary = summary(0, 0, TargetCondition::Used);
-        let latencies = &mut summary.rules[0].targets[0];
+        let latencies = &mut first_traffic(&mut summary).targets[0];
         latencies.attempts.succeeded = 5;
         latencies.latencies.add(Latencies::bucket(Duration::from_millis(ms)), 5);
-        traffic.add_summary(&node("fra1"), "fra", &summary, None, at(second));
+        traffic.add_summary(&node("fra1"), "fra", &summary, at(second));
         let median = traffic.rule_targets().flat_map(|it| it.medians.iter()).next();
         median.map_or(1.0, |(_, median)| median.last_ms / median.usual_ms)
     };

@@ -2,18 +2,19 @@
 
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::reports::fault_locations::{ReplicaFault, ReplicaSet};
-use tradewind_model::reports::outcome_counts::{
-    OutcomeSummary, Outcomes, RuleOutcomes, TargetError,
-};
+use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, TargetError};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
-use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
+use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic};
 use tradewind_model::rule::balance::{BalanceOptions, RegionName, RegionPreference};
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::{Action, Filter};
-use tradewind_model::samples::{address, forwarding, hello};
+use tradewind_model::samples::{
+    address, first_traffic, forwarding, hello, rule_traffic, with_details,
+};
 
 use super::*;
 use crate::fleet::followers::Followers;
@@ -39,7 +40,7 @@ fn second(place: u32, failed: u64, state: TargetCondition) -> TrafficSummary {
     let targets = vec![TargetTraffic { place, attempts, latencies: Latencies::default(), state }];
     let (rule, version) = (RuleId::parse("shop").unwrap(), Version::new(7));
     let failed_with = if failed > 0 { 502 } else { 0 };
-    let rules = vec![RuleTraffic { rule, version, requests, failed_with, targets }];
+    let rules = vec![rule_traffic(rule, RuleTraffic { version, requests, failed_with, targets })];
     TrafficSummary { total: requests, rules, ..TrafficSummary::default() }
 }
 
@@ -66,7 +67,7 @@ fn reports_dead_target_within_three_seconds_until_it_recovers() {
             31..40 => (10, TargetCondition::Ejected),
             _ => (0, TargetCondition::Used),
         };
-        traffic.add_summary(&node, "fra", &second(0, failed, state), None, at(now));
+        traffic.add_summary(&node, "fra", &second(0, failed, state), at(now));
 
         let texts = texts(&traffic, &rules, now);
         let cause = "http://10.1.0.10:8080 refuses connections";
@@ -87,8 +88,8 @@ fn partly_reachable_target_is_not_blamed() {
     let (rules, mut traffic) = (shop(&[1, 1, 0]), FleetTraffic::default());
     let [fra, iad] = ["fra1", "iad1"].map(|name| NodeId::parse(name).unwrap());
     for now in 0..20 {
-        traffic.add_summary(&fra, "fra", &second(0, 0, TargetCondition::Used), None, at(now));
-        traffic.add_summary(&iad, "iad", &second(0, 2, TargetCondition::Ejected), None, at(now));
+        traffic.add_summary(&fra, "fra", &second(0, 0, TargetCondition::Used), at(now));
+        traffic.add_summary(&iad, "iad", &second(0, 2, TargetCondition::Ejected), at(now));
     }
     let overview = Overview::of_rules(&traffic, &rules, at(20));
     let states: Vec<&str> = overview.targets.values().map(|one| one.state.as_str()).collect();
@@ -108,11 +109,11 @@ fn idle_rule_does_not_overwrite_state_of_shared_target() {
     let (other, node) = (RuleId::parse("other").unwrap(), NodeId::parse("fra1").unwrap());
     rules.insert(other.clone(), rules.values().next().unwrap().clone());
     let mut summary = second(0, 10, TargetCondition::Ejected);
-    let mut idle = summary.rules[0].clone();
-    (idle.rule, idle.requests) = (other, Requests::default());
+    let mut idle = first_traffic(&mut summary).clone();
+    idle.requests = Requests::default();
     idle.targets[0].attempts = Attempts::default();
-    summary.rules.push(idle);
-    traffic.add_summary(&node, "fra", &summary, None, at(1));
+    summary.rules.push(rule_traffic(other, idle));
+    traffic.add_summary(&node, "fra", &summary, at(1));
     let overview = Overview::of_rules(&traffic, &rules, at(2));
     let how = Failure::Refusal;
     assert_eq!(overview.targets[&address(8_080)].state, TargetState::Unreachable { how });
@@ -122,7 +123,7 @@ fn idle_rule_does_not_overwrite_state_of_shared_target() {
 fn ignores_target_stats_from_other_rule_version() {
     let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let node = NodeId::parse("fra1").unwrap();
-    traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), None, at(1));
+    traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), at(1));
     rules.values_mut().for_each(|(version, _)| *version = Version::new(8).unwrap());
     let overview = Overview::of_rules(&traffic, &rules, at(2));
     assert!(overview.flows.is_empty());
@@ -140,7 +141,7 @@ fn failing_behind_relays(nodes: &[&str]) -> (Rules, FleetTraffic) {
     for now in 0..3 {
         for node in nodes {
             let summary = second(0, 10, TargetCondition::Ejected);
-            traffic.add_summary(&NodeId::parse(node).unwrap(), &node[..3], &summary, None, at(now));
+            traffic.add_summary(&NodeId::parse(node).unwrap(), &node[..3], &summary, at(now));
         }
     }
     (rules, traffic)
@@ -153,7 +154,7 @@ fn target_is_not_blamed_when_relays_are_unreachable() {
         let rule = RuleId::parse("shop").unwrap();
         let relay_problems = vec![RelayProblem::new(RelayFault::Unreachable, "sin", &rule, &[])];
         let summary = TrafficSummary { relay_problems, ..TrafficSummary::default() };
-        traffic.add_summary(&NodeId::parse("fra2").unwrap(), "fra", &summary, None, at(2));
+        traffic.add_summary(&NodeId::parse("fra2").unwrap(), "fra", &summary, at(2));
         let texts = texts(&traffic, &rules, 3);
         assert!(texts.len() == 1 && texts[0].contains("through relays"), "{texts:?}");
         assert_eq!(texts[0].contains("10.1.0.10"), is_blamed, "{texts:?}");
@@ -161,7 +162,7 @@ fn target_is_not_blamed_when_relays_are_unreachable() {
 }
 
 #[test]
-fn suspects_lost_relay_when_old_nodes_blame_target() {
+fn suspects_lost_relay_when_nodes_blame_target() {
     let cases = [(&["fra1"][..], true, true), (&["fra1"], false, false), (&["sin2"], true, false)];
     for (nodes, is_relay_lost, is_suspected) in cases {
         let (rules, traffic) = failing_behind_relays(nodes);
@@ -211,7 +212,6 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
                 &node,
                 "fra",
                 &second(place, failed, TargetCondition::Used),
-                None,
                 at(now),
             );
         }
@@ -230,14 +230,14 @@ fn failing_target_is_listed_before_failed_health_check() {
         let (rules, mut traffic) = (shop(&[1, 1]), FleetTraffic::default());
         let mut summary = second(failing, 10, TargetCondition::Ejected);
         let state = TargetCondition::Down;
-        summary.rules[0].targets.push(TargetTraffic {
+        first_traffic(&mut summary).targets.push(TargetTraffic {
             place: unchecked,
             attempts: Default::default(),
             latencies: Default::default(),
             state,
         });
         (0..5).for_each(|now| {
-            traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, None, at(now))
+            traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, at(now))
         });
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("refuses connections; ") && text.ends_with("health check"), "{text}");
@@ -252,10 +252,11 @@ fn problem_text_does_not_depend_on_busiest_rule() {
         let rule = RuleId::parse("wiki").unwrap();
         rules.insert(rule.clone(), rules.values().next().unwrap().clone());
         let requests = Requests { answered: requests, failed: requests };
-        let other = RuleTraffic { rule, requests, failed_with: 503, ..summary.rules[0].clone() };
-        summary.rules.push(other);
+        let other =
+            RuleTraffic { requests, failed_with: 503, ..first_traffic(&mut summary).clone() };
+        summary.rules.push(rule_traffic(rule, other));
         (0..5).for_each(|now| {
-            traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, None, at(now))
+            traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, at(now))
         });
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("fail with 502 or fail with 503; "), "{text}");
@@ -276,10 +277,12 @@ fn handshake_error_mentions_passthrough_only_when_configured() {
         Arc::make_mut(rule).filters.extend(passes.then(|| Filter::Other(Arc::new(filter))));
 
         let target_errors = vec![(address(8_080).to_string(), TargetError::Handshake)];
-        let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
+        let details = NodeDetails { target_errors, ..NodeDetails::default() };
         let (node, summary) =
             (NodeId::parse("a").unwrap(), second(0, 10, TargetCondition::Ejected));
-        (0..5).for_each(|now| traffic.add_summary(&node, "", &summary, Some(&outcomes), at(now)));
+        (0..5).for_each(|now| {
+            traffic.add_summary(&node, "", &with_details(&summary, &details), at(now))
+        });
 
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("fails the TLS handshake"), "{text}");
@@ -298,11 +301,11 @@ fn target_problem_includes_last_error() {
         let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
         let state = if failed > 0 { TargetCondition::Ejected } else { TargetCondition::Used };
         let target_errors = vec![(address(8_080).to_string(), error)];
-        let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
+        let details = NodeDetails { target_errors, ..NodeDetails::default() };
 
         for now in 0..5 {
             let (node, summary) = (NodeId::parse("a").unwrap(), second(0, failed, state));
-            traffic.add_summary(&node, "", &summary, Some(&outcomes), at(now));
+            traffic.add_summary(&node, "", &with_details(&summary, &details), at(now));
         }
 
         let text = texts(&traffic, &rules, 5).remove(0);
@@ -323,9 +326,14 @@ fn vanished_name_is_error_only_while_requests_fail() {
         let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
         let node = NodeId::parse("a").unwrap();
         let target_errors = vec![(address(8_080).to_string(), TargetError::NameGone)];
-        let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
+        let details = NodeDetails { target_errors, ..NodeDetails::default() };
         for now in 0..5 {
-            traffic.add_summary(&node, "", &second(0, failed, state), Some(&outcomes), at(now));
+            traffic.add_summary(
+                &node,
+                "",
+                &with_details(&second(0, failed, state), &details),
+                at(now),
+            );
         }
 
         let overview = Overview::for_problems(&traffic, &rules, at(5));
@@ -346,12 +354,13 @@ fn pages_for_stalled_fetches(gap: u64, responds_every: Option<u64>) -> Vec<(Prob
     for now in 0..60 {
         let mut summary = second(0, 0, TargetCondition::Used);
         if now > 0 && responds_every.is_none_or(|every| now % every != 0) {
-            summary.rules[0].targets.clear();
+            first_traffic(&mut summary).targets.clear();
         }
-        let mut outcomes = RuleOutcomes::new(RuleId::parse("shop").unwrap());
+        let mut outcomes = RuleOutcomes::default();
         outcomes.events[RuleCounter::StalledFetches] = u64::from(now >= 3 && (now - 3) % gap == 0);
-        let outcomes = OutcomeSummary { rules: vec![outcomes], ..OutcomeSummary::default() };
-        traffic.add_summary(&node, "fra", &summary, Some(&outcomes), at(now));
+        summary.rules[0].outcomes = Some(outcomes);
+        summary.details = Some(NodeDetails::default());
+        traffic.add_summary(&node, "fra", &summary, at(now));
 
         let now_at = at(now);
         let overview = Overview::for_problems(&traffic, &rules, now_at);
@@ -391,11 +400,16 @@ fn planned_downtime_is_not_an_error_while_other_targets_serve() {
     ] {
         let (rules, mut traffic) = (shop(&weights), FleetTraffic::default());
         let mut summary = second(0, 0, TargetCondition::Down);
-        summary.rules[0].requests = Requests::default();
-        summary.rules[0].targets[0].attempts = Attempts::default();
+        first_traffic(&mut summary).requests = Requests::default();
+        first_traffic(&mut summary).targets[0].attempts = Attempts::default();
         let planned_downtimes = Vec::from_iter(is_announced.then(|| address(8_080).to_string()));
-        let outcomes = OutcomeSummary { planned_downtimes, ..OutcomeSummary::default() };
-        traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, Some(&outcomes), at(100));
+        let details = NodeDetails { planned_downtimes, ..NodeDetails::default() };
+        traffic.add_summary(
+            &NodeId::parse("a").unwrap(),
+            "",
+            &with_details(&summary, &details),
+            at(100),
+        );
         let overview = Overview::of_rules(&traffic, &rules, at(109));
         let found = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(109));
         assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind.as_str())), [kind]);
@@ -407,13 +421,13 @@ fn partitioned_node_cannot_mark_target_unreachable() {
     for (failing, state) in [(&[0, 1][..], "ejected"), (&[1], "unreachable")] {
         let (rules, mut traffic) = (shop(&[1, 1]), FleetTraffic::default());
         let mut cut_off = second(1, 10, TargetCondition::Ejected);
-        cut_off.rules[0].targets = failing
+        first_traffic(&mut cut_off).targets = failing
             .iter()
             .map(|at| second(*at, 10, TargetCondition::Ejected).rules.remove(0).targets.remove(0))
             .collect();
         for now in 0..10 {
             for (node, summary) in [("a", &second(0, 0, TargetCondition::Used)), ("b", &cut_off)] {
-                traffic.add_summary(&NodeId::parse(node).unwrap(), "", summary, None, at(now));
+                traffic.add_summary(&NodeId::parse(node).unwrap(), "", summary, at(now));
             }
         }
         assert_eq!(
@@ -429,12 +443,11 @@ fn reports_dead_replicas_until_they_recover() {
     let mut report = |fault| {
         let replicas = vec![([10, 2, 0, 1].into(), fault), ([10, 2, 0, 2].into(), None)];
         let replicas = vec![ReplicaSet { url: address(8_080).to_string(), replicas }];
-        let outcomes = OutcomeSummary { replicas, ..OutcomeSummary::default() };
+        let details = NodeDetails { replicas, ..NodeDetails::default() };
         traffic.add_summary(
             &NodeId::parse("a").unwrap(),
             "",
-            &TrafficSummary::default(),
-            Some(&outcomes),
+            &with_details(&TrafficSummary::default(), &details),
             at(1),
         );
         texts(&traffic, &rules, 2).concat()
@@ -466,12 +479,11 @@ fn reports_node_while_it_needs_relay_fallback() {
     let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     for is_taken in [true, false] {
         let fallbacks = Vec::from_iter(is_taken.then(|| address(8_080).to_string()));
-        let outcomes = OutcomeSummary { fallbacks, ..OutcomeSummary::default() };
+        let details = NodeDetails { fallbacks, ..NodeDetails::default() };
         traffic.add_summary(
             &NodeId::parse("a").unwrap(),
             "",
-            &TrafficSummary::default(),
-            Some(&outcomes),
+            &with_details(&TrafficSummary::default(), &details),
             at(1),
         );
         assert_eq!(
@@ -494,12 +506,17 @@ fn lasting_role_conflict_is_an_error_only_without_holder() {
             rivals: claimants[holders..].to_vec(),
             down_holder: if holders == 0 { "tcp://down:1".to_owned() } else { String::new() },
         };
-        let outcomes = OutcomeSummary { roles: vec![role], ..OutcomeSummary::default() };
+        let details = NodeDetails { roles: vec![role], ..NodeDetails::default() };
         let node = NodeId::parse("a").unwrap();
         let mut traffic = FleetTraffic::default();
 
         let [early, found] = [at(1), at(4)].map(|now| {
-            traffic.add_summary(&node, "", &TrafficSummary::default(), Some(&outcomes), now);
+            traffic.add_summary(
+                &node,
+                "",
+                &with_details(&TrafficSummary::default(), &details),
+                now,
+            );
             let overview = Overview::for_problems(&traffic, &rules, now);
             traffic_problems(&overview, &traffic, &rules, &Versions::new(), now)
         });
@@ -524,25 +541,12 @@ fn overflow_to_standby_is_only_noted_after_ten_minutes() {
         let mut events = RuleCounts::default();
         events[RuleCounter::Overflows] = overflows;
         let outcomes = Outcomes { requests: 10, ..Outcomes::default() };
-        let of_rule = RuleOutcomes {
-            rule: id.clone(),
-            outcomes,
-            ended: 10,
-            rejected_with: 0,
-            rejected_at: Vec::new(),
-            events,
-        };
-        let outcomes =
-            OutcomeSummary { total: outcomes, rules: vec![of_rule], ..OutcomeSummary::default() };
-        let summary = second(1, 0, TargetCondition::Used);
+        let of_rule = RuleOutcomes { outcomes, ended: 10, events, ..RuleOutcomes::default() };
+        let mut summary = second(1, 0, TargetCondition::Used);
+        summary.rule_mut(&id).outcomes = Some(of_rule);
+        summary.details = Some(NodeDetails { total: outcomes, ..NodeDetails::default() });
         for now in seconds.clone() {
-            traffic.add_summary(
-                &NodeId::parse("a").unwrap(),
-                "",
-                &summary,
-                Some(&outcomes),
-                at(now),
-            );
+            traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, at(now));
         }
         texts(&traffic, &rules, seconds.end).concat()
     };
@@ -558,9 +562,11 @@ fn overflow_to_standby_is_only_noted_after_ten_minutes() {
 /// Adds these seconds of ten requests to the only target, which take this long.
 fn respond_in(traffic: &mut FleetTraffic, seconds: std::ops::Range<u64>, ms: u64) {
     let mut summary = second(0, 0, TargetCondition::Used);
-    summary.rules[0].targets[0].latencies.add(Latencies::bucket(Duration::from_millis(ms)), 10);
+    first_traffic(&mut summary).targets[0]
+        .latencies
+        .add(Latencies::bucket(Duration::from_millis(ms)), 10);
     let node = NodeId::parse("a").unwrap();
-    seconds.for_each(|now| traffic.add_summary(&node, "", &summary, None, at(now)));
+    seconds.for_each(|now| traffic.add_summary(&node, "", &summary, at(now)));
 }
 
 #[test]
@@ -600,7 +606,7 @@ fn tcp_rule_reports_failed_connections_without_status_code() {
     Arc::make_mut(rule).filters.push(Filter::Other(Arc::new(tcp)));
     let node = NodeId::parse("fra1").unwrap();
     for now in 0..10 {
-        traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), None, at(now));
+        traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), at(now));
     }
     let texts = texts(&traffic, &rules, 9);
     assert!(texts[0].starts_with("shop: all connections fail; "), "{texts:?}");
@@ -609,10 +615,10 @@ fn tcp_rule_reports_failed_connections_without_status_code() {
 #[test]
 fn losing_last_target_is_urgent_outside_maintenance() {
     let mut summary = second(0, 0, TargetCondition::Down);
-    summary.rules[0].targets[0].attempts = Attempts::default();
+    first_traffic(&mut summary).targets[0].attempts = Attempts::default();
     let mut traffic = FleetTraffic::default();
     (0..30).for_each(|now| {
-        traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, None, at(now))
+        traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, at(now))
     });
 
     for (weights, host, expected) in [
@@ -650,17 +656,16 @@ fn cpu_starved_node_is_reported_only_when_latency_rises() {
         (true, 5, None),
     ] {
         let mut traffic = FleetTraffic::default();
-        let outcomes = OutcomeSummary { lacks_cpu, ..OutcomeSummary::default() };
+        let details = NodeDetails { lacks_cpu, ..NodeDetails::default() };
 
         for now in 0..90 {
             let mut summary = second(0, 0, TargetCondition::Used);
             let latency = Duration::from_millis(if now < 60 { 5 } else { later_ms });
-            summary.rules[0].targets[0].latencies.add(Latencies::bucket(latency), 10);
+            first_traffic(&mut summary).targets[0].latencies.add(Latencies::bucket(latency), 10);
             traffic.add_summary(
                 &NodeId::parse("fra1").unwrap(),
                 "fra",
-                &summary,
-                Some(&outcomes),
+                &with_details(&summary, &details),
                 at(now),
             );
         }
@@ -680,11 +685,11 @@ fn of_shared_target(seconds: u64, report: impl Fn(&str, u64) -> Option<(u64, u64
         for id in rules.keys() {
             let Some((failed, ms)) = report(id.as_str(), now) else { continue };
             let mut summary = second(0, failed, TargetCondition::Used);
-            summary.rules[0].rule = id.clone();
-            summary.rules[0].targets[0]
+            summary.rules[0].id = id.clone();
+            first_traffic(&mut summary).targets[0]
                 .latencies
                 .add(Latencies::bucket(Duration::from_millis(ms)), 10 - failed);
-            traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, None, at(now));
+            traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, at(now));
         }
     }
     texts(&traffic, &rules, seconds)
@@ -731,11 +736,10 @@ fn dead_node_is_urgent_unless_its_traffic_fails_over() {
                 &other,
                 "",
                 &summary(if now < 100 { 10 } else { 10 + gained }),
-                None,
                 at(now),
             );
             if now < 100 {
-                traffic.add_summary(&dead, "", &summary(had), None, at(now));
+                traffic.add_summary(&dead, "", &summary(had), at(now));
             }
         }
 
@@ -761,19 +765,18 @@ fn target_health_ignores_nodes_without_matching_port() {
     Arc::make_mut(rule).ports = vec!["db".to_owned()];
 
     let mut down = second(0, 0, TargetCondition::Down);
-    down.rules[0].targets[0].attempts = Attempts::default();
-    let no_check_fails = OutcomeSummary { lists_all_checks: true, ..OutcomeSummary::default() };
+    first_traffic(&mut down).targets[0].attempts = Attempts::default();
+    let no_check_fails = NodeDetails { lists_all_checks: true, ..NodeDetails::default() };
     let [fra, iad] = ["fra1", "iad1"].map(|name| NodeId::parse(name).unwrap());
 
     for (port, expected) in [("db=0.0.0.0:5432", "ejected"), ("ssh=0.0.0.0:22", "unreachable")] {
         let mut traffic = FleetTraffic::default();
         for now in 0..=20 {
-            traffic.add_summary(&fra, "fra", &down, None, at(now));
+            traffic.add_summary(&fra, "fra", &down, at(now));
             traffic.add_summary(
                 &iad,
                 "iad",
-                &TrafficSummary::default(),
-                Some(&no_check_fails),
+                &with_details(&TrafficSummary::default(), &no_check_fails),
                 at(now),
             );
             traffic.set_ports(&iad, &[NamedPort::parse(port).unwrap()]);

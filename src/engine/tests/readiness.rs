@@ -1,7 +1,8 @@
 //! Tests which problems `check` reports for `ready` rules and drains.
 
 use tradewind_model::reports::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
-use tradewind_model::reports::traffic::{Requests, TrafficSummary};
+use tradewind_model::reports::summary::TrafficSummary;
+use tradewind_model::reports::traffic::Requests;
 use tradewind_model::samples::hello;
 
 use super::*;
@@ -51,7 +52,7 @@ fn reports_unready_regions_with_cause() {
         let failed_rule = (cause == Some(NotReadyCause::NoTarget)).then(|| id("shop"));
         let not_ready = cause.map(|cause| NotReady { rule: id("ready"), cause, failed_rule });
         let summary = TrafficSummary { not_ready, ..TrafficSummary::default() };
-        traffic.add_summary(&NodeId::parse(node).unwrap(), &node[..3], &summary, None, NOW);
+        traffic.add_summary(&NodeId::parse(node).unwrap(), &node[..3], &summary, NOW);
     }
 
     let problems = not_ready_problems(&traffic, NOW);
@@ -78,7 +79,7 @@ fn drain_notice_shows_remaining_request_rate() {
         let (mut traffic, later) = (FleetTraffic::default(), NOW + Duration::from_secs(5));
         let summary =
             TrafficSummary { total: Requests { answered, failed: 0 }, ..Default::default() };
-        traffic.add_summary(&NodeId::parse("sin1").unwrap(), "sin", &summary, None, NOW);
+        traffic.add_summary(&NodeId::parse("sin1").unwrap(), "sin", &summary, NOW);
         let overview = Overview::of_rules(&traffic, &Rules::new(), later);
         let followers = fleet(&[("sin1", READINESS_FORMAT), (silent, READINESS_FORMAT)]);
         let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, later);
@@ -136,12 +137,13 @@ fn warns_when_access_filter_blocks_readiness_checks() {
     let warnings = |rule: &str, seconds: u64, later: u64| {
         let reason = RefusalReason { cause: RefusalCause::Access, by: Some(id("office")) };
         let causes = vec![Refusals { reason, requests: 1, clients: Default::default() }];
-        let rules = vec![RuleRefusals { answered: 1, causes, ..RuleRefusals::new(id(rule)) }];
-        let refusals = Some(RefusalSummary { refused: 1, rules, ..Default::default() });
-        let summary = TrafficSummary { refusals, ..Default::default() };
+        let refusals = Some(RefusalSummary { refused: 1, ..Default::default() });
+        let mut summary = TrafficSummary { refusals, ..Default::default() };
+        summary.rule_mut(&id(rule)).refusals =
+            Some(RuleRefusals { answered: 1, causes, ..Default::default() });
         let mut traffic = FleetTraffic::default();
         for at in (0..seconds).map(|second| NOW + Duration::from_secs(second)) {
-            traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, None, at);
+            traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, at);
         }
         refused_check_problems(&[ready(&[])], &traffic, NOW + Duration::from_secs(seconds + later))
     };

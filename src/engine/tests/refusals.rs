@@ -8,11 +8,11 @@ use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::login::{AuthFault, AuthProblem};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::clients::ClientSet;
-use tradewind_model::reports::outcome_counts::OutcomeSummary;
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
-use tradewind_model::reports::traffic::{RefusedClient, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
+use tradewind_model::reports::traffic::RefusedClient;
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 
@@ -117,7 +117,7 @@ impl SimulatedNode {
     /// Each second has this many served requests, and this many refused ones of these clients.
     fn run(&mut self, seconds: u64, served: u64, refused: u64, clients: Range<u32>) {
         let is_unmatched = self.cause == RefusalCause::NoRule;
-        let mut rule = RuleRefusals::new(id("shop"));
+        let mut rule = RuleRefusals::default();
         rule.answered = served + if is_unmatched { 0 } else { refused };
         self.admitted.clone().for_each(|client| rule.limited.insert(address(client), 0, false));
         let mut summary = TrafficSummary { window: Duration::from_secs(1), ..Default::default() };
@@ -140,19 +140,13 @@ impl SimulatedNode {
             let reason = RefusalReason { cause: self.cause, by };
             rule.causes.push(Refusals { reason, requests: refused, clients: set });
         }
-        summary.refusals = Some(RefusalSummary { rules: vec![rule], ..Default::default() });
-        let outcomes = self.auth_failure.map(|reason| OutcomeSummary {
-            auth_failures: vec![(id("shop"), reason.to_owned())],
-            ..OutcomeSummary::default()
-        });
+        summary.refusals = Some(RefusalSummary::default());
+        summary.details = self.auth_failure.map(|_| NodeDetails::default());
+        let entry = summary.rule_mut(&id("shop"));
+        entry.refusals = Some(rule);
+        entry.auth_failure = self.auth_failure.map(str::to_owned);
         for _ in 0..seconds {
-            self.traffic.add_summary(
-                &NodeId::parse("fra1").unwrap(),
-                "fra",
-                &summary,
-                outcomes.as_ref(),
-                self.now(),
-            );
+            self.traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, self.now());
             self.second += 1;
         }
     }

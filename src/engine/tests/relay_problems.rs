@@ -5,7 +5,7 @@ use std::time::Duration;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::reports::relay_problem::RelayName;
-use tradewind_model::reports::traffic::TrafficSummary;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::samples::hello;
 
@@ -54,7 +54,7 @@ fn reports(nodes: &[(&str, RelayFault, &[&str])]) -> FleetTraffic {
             unreachable: unreachable.iter().map(relay).collect(),
         };
         let summary = TrafficSummary { relay_problems: vec![problem], ..Default::default() };
-        traffic.add_summary(&id(node), &node[..3], &summary, None, NOW);
+        traffic.add_summary(&id(node), &node[..3], &summary, NOW);
     }
     traffic
 }
@@ -100,7 +100,7 @@ fn region_without_relay_is_reported_once() {
     assert_eq!((at_node.kind.as_str(), at_node.severity), ("relay_missing", Severity::Error));
     assert!(at_node.next.contains("--relay sin=ADDRESS:PORT"), "{at_node:?}");
     for node in ["fra1", "fra2"] {
-        traffic.add_summary(&id(node), "fra", &TrafficSummary::default(), None, NOW);
+        traffic.add_summary(&id(node), "fra", &TrafficSummary::default(), NOW);
     }
     assert!(lines(&traffic, &followers).is_empty());
 }

@@ -11,11 +11,13 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
 use tradewind_model::reports::responses::Responses;
-use tradewind_model::reports::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use tradewind_model::reports::summary::{RolloutFigures, RuleSummary, TrafficSummary};
+use tradewind_model::reports::traffic::{Figures, Requests};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_test_support::sized;
 
@@ -145,7 +147,7 @@ impl RolloutSimulation {
                 now = wrong;
             }
             let rule = RuleId::parse("shop").unwrap();
-            let (version, mut refused) = (self.version, RuleRefusals::new(rule.clone()));
+            let (version, mut refused) = (self.version, RuleRefusals::default());
             if uses_new && self.is_unmatched {
                 let reason = RefusalReason { cause: RefusalCause::NoRule, by: None };
                 refused.causes.push(Refusals {
@@ -154,15 +156,18 @@ impl RolloutSimulation {
                     clients: Default::default(),
                 });
             }
+            let entry = RuleSummary { refusals: Some(refused), ..RuleSummary::new(rule.clone()) };
+            let [now, before] =
+                [now, before].map(|figures| ObservedTraffic { figures, ..Default::default() });
             let figures = RolloutFigures { rule, version, uses_new, now, before, waiting: 0 };
             let summary = TrafficSummary {
                 rollouts: vec![figures],
-                takes_rollouts: true,
-                refusals: Some(RefusalSummary { rules: vec![refused], ..Default::default() }),
+                rules: vec![entry],
+                refusals: Some(RefusalSummary::default()),
                 total: Requests { answered: 1_000, failed: 0 },
                 ..TrafficSummary::default()
             };
-            self.traffic.add_summary(&self.members[node].node, &summary, None, self.now);
+            self.traffic.add_summary(&self.members[node].node, &summary, self.now);
         }
     }
 

@@ -1,8 +1,9 @@
 //! What the charts of rules and nodes show, and what they cost.
 
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, RuleOutcomes};
-use tradewind_model::reports::traffic::{Attempts, Requests, TargetTraffic, TrafficSummary};
-use tradewind_model::samples::{id, node, s};
+use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes};
+use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
+use tradewind_model::reports::traffic::{Attempts, Requests, RuleTraffic, TargetTraffic};
+use tradewind_model::samples::{id, node, rule_traffic, s};
 
 use super::*;
 use crate::traffic::fleet_traffic::FleetTraffic;
@@ -19,18 +20,15 @@ fn summary(rules: impl IntoIterator<Item = (RuleId, u64)>) -> TrafficSummary {
             vec![TargetTraffic { place: 0, attempts: Attempts::default(), latencies, state }];
         let requests = Requests { answered: 100, failed };
         summary.total.add(requests);
-        summary.rules.push(RuleTraffic { rule, version: None, requests, failed_with: 0, targets });
+        summary
+            .rules
+            .push(rule_traffic(rule, RuleTraffic { requests, targets, ..RuleTraffic::default() }));
     }
     summary
 }
 
-fn add(
-    traffic: &mut FleetTraffic,
-    summary: &TrafficSummary,
-    outcomes: Option<&OutcomeSummary>,
-    step: u32,
-) {
-    traffic.add_summary(&node(), "", summary, outcomes, s(10 * u64::from(step)));
+fn add(traffic: &mut FleetTraffic, summary: &TrafficSummary, step: u32) {
+    traffic.add_summary(&node(), "", summary, s(10 * u64::from(step)));
 }
 
 fn kept<'a>(traffic: &'a FleetTraffic, rule: &str) -> &'a Vec<Interval> {
@@ -51,7 +49,7 @@ fn rates(
 fn chart_shows_zero_for_idle_rule_and_gap_for_silent_node() {
     let mut traffic = FleetTraffic::default();
     for step in [11, 12, 15] {
-        add(&mut traffic, &summary([(id("shop"), 0)]), None, step);
+        add(&mut traffic, &summary([(id("shop"), 0)]), step);
     }
     let (shop, ten) = (TimelineSubject::Rule(id("shop")), Some(10.0));
     assert_eq!(rates(&traffic, &shop, 16, 1), [None, ten, ten, Some(0.0), Some(0.0), ten]);
@@ -70,7 +68,7 @@ fn infrequent_node_reports_leave_no_gaps_in_chart() {
     let mut traffic = FleetTraffic::default();
     for step in [10, 14, 18] {
         let rare = TrafficSummary { window: 4 * STEP, ..summary([(id("shop"), 0)]) };
-        add(&mut traffic, &rare, None, step);
+        add(&mut traffic, &rare, step);
     }
     assert_eq!(rates(&traffic, &TimelineSubject::Node(node()), 19, 1), [Some(2.5); 6]);
 }
@@ -79,17 +77,11 @@ fn infrequent_node_reports_leave_no_gaps_in_chart() {
 fn chart_assigns_each_request_one_outcome() {
     // Requests, failed, rejected, refused, cancelled and abandoned.
     let outcomes = Outcomes::from_counts(&[200, 10, 20, 30, 15, 25]);
-    let rule = RuleOutcomes {
-        rule: id("shop"),
-        outcomes,
-        ended: 200,
-        rejected_with: 0,
-        rejected_at: Vec::new(),
-        events: Default::default(),
-    };
-    let report = OutcomeSummary { total: outcomes, rules: vec![rule], ..Default::default() };
+    let mut summary = summary([(id("shop"), 0)]);
+    summary.rules[0].outcomes = Some(RuleOutcomes { outcomes, ended: 200, ..Default::default() });
+    summary.details = Some(NodeDetails { total: outcomes, ..Default::default() });
     let mut traffic = FleetTraffic::default();
-    add(&mut traffic, &summary([(id("shop"), 0)]), Some(&report), 0);
+    add(&mut traffic, &summary, 0);
     for subject in [TimelineSubject::Rule(id("shop")), TimelineSubject::Node(node())] {
         let step = traffic.series(&subject, 1, 1, 1)[0].unwrap();
         assert_eq!(ChartOutcome::ALL.map(|it| step.rate(it)), [10.0, 2.0, 3.0, 4.0, 1.0]);
@@ -103,7 +95,7 @@ fn downsampled_timeline_preserves_start_and_end_of_incident() {
     let (incident, end) = (3_001..3_004, RETENTION + 1_000);
     for step in 0..=end {
         let failed = if incident.contains(&step) { 100 } else { u64::from(step % 3) };
-        add(&mut traffic, &summary([(id("shop"), failed)]), None, step);
+        add(&mut traffic, &summary([(id("shop"), failed)]), step);
     }
 
     let shop = TimelineSubject::Rule(id("shop"));
@@ -130,7 +122,7 @@ fn timelines_of_ten_thousand_rules_fit_memory_limit() {
     let ids: Vec<RuleId> = (0..10_000).map(|number| id(&format!("rule-{number}"))).collect();
     for step in 0..40 {
         let failed = if step < 7 { 0 } else { 30 };
-        add(&mut traffic, &summary(ids.iter().map(|id| (id.clone(), failed))), None, step);
+        add(&mut traffic, &summary(ids.iter().map(|id| (id.clone(), failed))), step);
     }
     let allocated: usize = ids.iter().map(|id| kept(&traffic, id.as_str()).capacity()).sum();
     assert!(allocated <= MAX_INTERVALS + ids.len(), "{allocated}");
@@ -149,7 +141,7 @@ fn timeline_limit_evicts_longest_idle_rules() {
     // A rule's row ends after an hour.
     for hour in 0..7 {
         let passing = (0..5_000).map(|number| (id(&format!("rule-{hour}-{number}")), 0));
-        add(&mut traffic, &summary(passing.chain([(id("shop"), 0)])), None, 361 * hour);
+        add(&mut traffic, &summary(passing.chain([(id("shop"), 0)])), 361 * hour);
         assert!(traffic.rules.timeline_count() <= 20_000 + 5_000);
     }
     assert_eq!(kept(&traffic, "shop").len(), 6);

@@ -5,12 +5,8 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::fault_locations::ReplicaSet;
-use tradewind_model::reports::outcome_counts::{
-    OtherAttempts, OutcomeSummary, Outcomes, TargetError,
-};
-use tradewind_model::reports::traffic::TrafficSummary;
-
-use super::rule_lists::RuleLists;
+use tradewind_model::reports::outcome_counts::{OtherAttempts, TargetError};
+use tradewind_model::reports::summary::TrafficSummary;
 
 /// The maximum number of distinct regions. Further regions share the last index.
 const MAX_REGIONS: usize = 4_096;
@@ -28,8 +24,6 @@ pub(crate) struct ReceivedSummary<'a> {
     pub(crate) region: RegionIndex,
     pub(crate) region_name: &'a str,
     pub(crate) summary: &'a TrafficSummary,
-    /// The outcomes of the requests. Releases up to 0.2.0 do not report them.
-    pub(crate) outcomes: Option<&'a OutcomeSummary>,
     pub(crate) now: Moment,
     pub(crate) second: u64,
 }
@@ -64,11 +58,6 @@ impl RegionNames {
 }
 
 impl<'a> ReceivedSummary<'a> {
-    /// The data of the rules that the summary lists.
-    pub(super) fn rule_lists(&self) -> RuleLists<'a> {
-        RuleLists { summary: self.summary, outcomes: self.outcomes }
-    }
-
     /// Splits the summary by target URL. `failed_before` lists the failing checks of the node's
     /// previous summary.
     pub(super) fn by_target(
@@ -76,7 +65,7 @@ impl<'a> ReceivedSummary<'a> {
         failed_before: &'a [(String, String)],
     ) -> BTreeMap<&'a str, TargetReport<'a>> {
         let mut targets: BTreeMap<&str, TargetReport<'a>> = BTreeMap::new();
-        let Some(all) = self.outcomes else { return targets };
+        let Some(all) = &self.summary.details else { return targets };
 
         for other in &all.other_attempts {
             targets.entry(&other.url).or_default().attempts = Some(other);
@@ -99,10 +88,5 @@ impl<'a> ReceivedSummary<'a> {
         }
 
         targets
-    }
-
-    /// The outcomes of all requests. Releases up to 0.2.0 report only failures.
-    pub(super) fn total(&self) -> Outcomes {
-        self.outcomes.map_or(self.summary.total.into(), |it| it.total)
     }
 }

@@ -99,25 +99,26 @@ impl RuleCacheSums {
 #[cfg(test)]
 mod tests {
     use tradewind_model::reports::cache_traffic::CacheSummary;
-    use tradewind_model::reports::traffic::TrafficSummary;
-    use tradewind_model::samples::{node, s};
+    use tradewind_model::reports::summary::TrafficSummary;
+    use tradewind_model::samples::{id, node, s};
 
     use super::*;
     use crate::traffic::fleet_traffic::FleetTraffic;
 
-    fn summary(hits: u64, hidden_failures: u64, misses: u64, reason: &str) -> CacheSummary {
+    fn summary(hits: u64, hidden_failures: u64, misses: u64, reason: &str) -> TrafficSummary {
         let by_result = [hits, hidden_failures, 0, 0, 0, misses, 0];
         let requests = CacheRequests { by_result, hidden_failures };
         let unstored = Some((reason.to_owned(), misses));
-        let rule = RuleCacheTraffic { rule: RuleId::parse("shop").unwrap(), requests, unstored };
-        CacheSummary { total: requests, rules: vec![rule], ..CacheSummary::default() }
+        let cache = Some(CacheSummary { total: requests, ..CacheSummary::default() });
+        let mut summary = TrafficSummary { cache, ..Default::default() };
+        summary.rule_mut(&id("shop")).cache = Some(RuleCacheTraffic { requests, unstored });
+        summary
     }
 
-    fn traffic(summaries: impl IntoIterator<Item = (u64, CacheSummary)>) -> FleetTraffic {
+    fn traffic(summaries: impl IntoIterator<Item = (u64, TrafficSummary)>) -> FleetTraffic {
         let mut traffic = FleetTraffic::default();
-        for (second, cache) in summaries {
-            let summary = TrafficSummary { cache: Some(cache), ..Default::default() };
-            traffic.add_summary(&node(), "", &summary, None, s(second));
+        for (second, summary) in summaries {
+            traffic.add_summary(&node(), "", &summary, s(second));
         }
         traffic
     }

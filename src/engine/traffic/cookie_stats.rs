@@ -68,8 +68,7 @@ impl CookieSums {
 #[cfg(test)]
 mod tests {
     use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSummary};
-    use tradewind_model::reports::outcome_counts::OutcomeSummary;
-    use tradewind_model::reports::traffic::TrafficSummary;
+    use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
     use tradewind_model::samples::{node, s};
 
     use super::*;
@@ -85,16 +84,14 @@ mod tests {
         ] {
             let rule = RuleId::parse("shop").unwrap();
             let requests = CacheRequests { by_result: [0, 0, 0, 0, 0, all, 0], hidden_failures: 0 };
-            let rules = vec![RuleCacheTraffic { rule: rule.clone(), requests, unstored: None }];
-            let cache = CacheSummary { rules, ..CacheSummary::default() };
-            let summary = TrafficSummary { cache: Some(cache), ..Default::default() };
-            let outcomes = OutcomeSummary {
-                cookies: vec![RuleCookies { rule, misses, dropped }],
-                ..Default::default()
-            };
+            let (cache, details) = (Some(CacheSummary::default()), Some(NodeDetails::default()));
+            let mut summary = TrafficSummary { cache, details, ..Default::default() };
+            let entry = summary.rule_mut(&rule);
+            entry.cache = Some(RuleCacheTraffic { requests, unstored: None });
+            entry.cookies = Some(RuleCookies { misses, dropped });
 
             let mut traffic = FleetTraffic::default();
-            traffic.add_summary(&node(), "", &summary, Some(&outcomes), s(0));
+            traffic.add_summary(&node(), "", &summary, s(0));
 
             assert_eq!(traffic.cookie_findings(s(10)).first().map(|it| it.kind.as_str()), expected);
             assert_eq!(traffic.cookie_findings(s(60)), []);

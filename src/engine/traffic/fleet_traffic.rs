@@ -11,10 +11,10 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::limits;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::fault_locations::FaultLocation;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, TargetError};
+use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::roles::RuleRole;
-use tradewind_model::reports::traffic::TrafficSummary;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::target::TargetAddress;
@@ -58,13 +58,12 @@ pub struct FleetTraffic {
 }
 
 impl FleetTraffic {
-    /// Adds a summary that a node has sent, with its outcomes if the node reports them.
+    /// Adds a summary that a node has sent.
     pub fn add_summary(
         &mut self,
         node: &NodeId,
         region_name: &str,
         summary: &TrafficSummary,
-        outcomes: Option<&OutcomeSummary>,
         now: Moment,
     ) {
         // Close the previous chart step if a new one has begun.
@@ -77,18 +76,11 @@ impl FleetTraffic {
 
         // Add the summary to the fleet's totals.
         let region = self.regions.number(region_name);
-        let arrival = ReceivedSummary {
-            node,
-            region,
-            region_name,
-            summary,
-            outcomes,
-            now,
-            second: second(now),
-        };
+        let arrival =
+            ReceivedSummary { node, region, region_name, summary, now, second: second(now) };
         self.seconds.at(arrival.second).add(&arrival);
         self.steps.at(step(now)).add(summary);
-        self.rollouts.add_summary(node, summary, outcomes, now);
+        self.rollouts.add_summary(node, summary, now);
 
         // Update the row of the node, and then those of its rules and targets.
         let mut failed_checks = Vec::new();
@@ -101,9 +93,10 @@ impl FleetTraffic {
             self.clients.add(&arrival);
         }
 
-        for (id, report) in &arrival.rule_lists().by_rule() {
+        for report in &summary.rules {
             let max_rows = if report.has_errors() { 2 * MAX_RULES } else { MAX_RULES };
-            if let Some((row, timeline)) = self.rules.entry(id, max_rows, RuleRow::default) {
+            if let Some((row, timeline)) = self.rules.entry(&report.id, max_rows, RuleRow::default)
+            {
                 row.add(report, &arrival);
                 timeline.add_rule(report, &arrival);
             }

@@ -18,7 +18,6 @@ pub mod window;
 pub mod baselines;
 pub mod cache_stats;
 mod cookie_stats;
-pub mod rule_lists;
 pub mod rule_row;
 pub mod rule_target;
 pub(crate) mod rule_watch;

@@ -51,7 +51,7 @@ struct Client {
 
 impl FleetClients {
     pub(super) fn add(&mut self, arrival: &ReceivedSummary<'_>) {
-        let tags = arrival.outcomes.map_or(&[][..], |it| &it.clients);
+        let tags = arrival.summary.details.as_ref().map_or(&[][..], |it| &it.clients);
         if !tags.is_empty() || self.0.contains_key(arrival.node) {
             let node = Arc::make_mut(self.0.entry(arrival.node.clone()).or_default());
             node.add(tags, arrival.summary.total.answered, arrival.second);

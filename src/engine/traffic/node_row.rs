@@ -82,10 +82,10 @@ impl NodeTraffic {
     fn of(arrival: &ReceivedSummary<'_>, before: Option<&NodeTraffic>) -> NodeTraffic {
         let ReceivedSummary { region_name: region, summary, now, .. } = *arrival;
         let mut troubled = BTreeMap::new();
-        for rule in arrival.rule_lists().traffic() {
+        for (id, rule) in summary.traffic() {
             let targets = rule.targets.iter();
             for target in targets.filter(|target| target.state > TargetCondition::Failing) {
-                let target_key = TargetPlace::of(rule, target);
+                let target_key = TargetPlace::of(id, rule, target);
                 let since = before.and_then(|node| node.troubled.get(&target_key));
                 troubled.insert(target_key, (target.state, since.map_or(now, |(_, since)| *since)));
             }

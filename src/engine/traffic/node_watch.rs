@@ -80,8 +80,9 @@ impl NodeWatch {
     }
 
     pub(super) fn add(&mut self, arrival: &ReceivedSummary<'_>) {
-        let ReceivedSummary { summary, outcomes, second, .. } = *arrival;
-        let total = arrival.total();
+        let ReceivedSummary { summary, second, .. } = *arrival;
+        let details = summary.details.as_ref();
+        let total = summary.total_outcomes();
 
         // Count the requests that the node refused without a rule: shed, malformed, or for unknown
         // hosts.
@@ -92,12 +93,14 @@ impl NodeWatch {
                     refusals().flat_map(|it| &it.causes).filter(|it| it.reason.cause == cause);
                 all.map(|it| it.requests).sum::<u64>()
             });
-        let of_rules: u64 = arrival.rule_lists().refusals().map(|it| it.unmatched()).sum();
+        let of_rules: u64 =
+            summary.rules.iter().flat_map(|it| &it.refusals).map(|it| it.unmatched()).sum();
         let unknown = unmatched.saturating_sub(of_rules);
 
         // Feed the detectors for lost clients, overload and unrouted requests.
-        let routed = outcomes.map(|all| {
-            all.accepted.unwrap_or_else(|| all.rules.iter().map(|it| it.outcomes.accepted()).sum())
+        let routed = details.map(|all| {
+            all.accepted
+                .unwrap_or_else(|| summary.outcomes().map(|(_, it)| it.outcomes.accepted()).sum())
         });
         self.count_clients(routed.unwrap_or(total.requests), summary.window, second);
         if malformed != unknown {
@@ -109,24 +112,23 @@ impl NodeWatch {
         self.shed.count(second, wanted, shed);
         self.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
 
-        // Record the details that only newer releases report.
-        if let Some(outcomes) = outcomes {
-            self.count_connections(&outcomes.connections, second);
-            self.fallbacks.clone_from(&outcomes.fallbacks);
-            self.tunnels.clone_from(&outcomes.tunnels);
-            self.cut_off_relays.clone_from(&outcomes.cut_off_relays);
-            self.rule_needing_zone.clone_from(&outcomes.rule_needing_zone);
-            self.forbidden_targets.clone_from(&outcomes.forbidden_targets);
-            self.imminent_expiries.clone_from(&outcomes.imminent_expiries);
-            self.set_roles(&outcomes.roles, arrival.now);
-            if outcomes.lacks_cpu {
+        if let Some(details) = details {
+            self.count_connections(&details.connections, second);
+            self.fallbacks.clone_from(&details.fallbacks);
+            self.tunnels.clone_from(&details.tunnels);
+            self.cut_off_relays.clone_from(&details.cut_off_relays);
+            self.rule_needing_zone.clone_from(&details.rule_needing_zone);
+            self.forbidden_targets.clone_from(&details.forbidden_targets);
+            self.imminent_expiries.clone_from(&details.imminent_expiries);
+            self.set_roles(&details.roles, arrival.now);
+            if details.lacks_cpu {
                 self.starved = Some(second);
             }
         }
 
         self.heard = second;
-        self.lists_all_checks = outcomes.is_some_and(|it| it.lists_all_checks);
-        self.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();
+        self.lists_all_checks = details.is_some_and(|it| it.lists_all_checks);
+        self.failing_checks = details.map(|it| it.failing_checks.clone()).unwrap_or_default();
     }
 
     /// Whether the node's last summary is recent. `window` is the period that the summary covered.

@@ -70,8 +70,8 @@ struct TargetFailures {
 }
 
 impl TargetPlace {
-    pub(super) fn of(rule: &RuleTraffic, target: &TargetTraffic) -> TargetPlace {
-        TargetPlace { rule: rule.rule.clone(), version: rule.version, place: target.place }
+    pub(super) fn of(id: &RuleId, rule: &RuleTraffic, target: &TargetTraffic) -> TargetPlace {
+        TargetPlace { rule: id.clone(), version: rule.version, place: target.place }
     }
 }
 

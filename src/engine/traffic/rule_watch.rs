@@ -76,8 +76,8 @@ impl RuleWatch {
 
     /// Counts requests that have ended at a node.
     ///
-    /// Skips the `unknown` symptoms, which the node's release does not report. Otherwise a rule
-    /// that has always had such a symptom would seem to break when its nodes are upgraded.
+    /// Skips the `unknown` symptoms, which a summary without details does not report. Otherwise a
+    /// rule that has always had such a symptom would seem to break when the details return.
     pub(super) fn count(
         &mut self,
         second: u64,

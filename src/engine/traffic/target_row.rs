@@ -40,8 +40,8 @@ impl TargetRow {
         if let Some(set) = report.replicas {
             self.replicas.add(set, arrival);
         }
-        if let Some(outcomes) = arrival.outcomes {
-            self.downtime = ReportedDowntime::after(self.downtime, report, outcomes, second);
+        if arrival.summary.details.is_some() {
+            self.downtime = ReportedDowntime::after(self.downtime, report, arrival.summary, second);
         }
     }
 

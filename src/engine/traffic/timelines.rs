@@ -10,11 +10,11 @@ use std::time::Duration;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+use tradewind_model::reports::summary::RuleSummary;
 use tradewind_model::reports::traffic::{RuleTraffic, TargetCondition};
 use tradewind_model::words;
 
 use super::arrival::ReceivedSummary;
-use super::rule_lists::RuleReport;
 use super::window::STEP;
 
 const RETENTION: u32 = 24 * 360;
@@ -91,30 +91,30 @@ impl Timeline {
     /// Counts the requests of a node.
     pub(super) fn add_node(&mut self, arrival: &ReceivedSummary<'_>) {
         let counts = self.open.get_or_insert_default();
-        counts.add_outcomes(&arrival.total());
+        counts.add_outcomes(&arrival.summary.total_outcomes());
         counts.add_latencies(&arrival.summary.latencies);
         // Use the rule with the most unusable targets. A sum could count a target twice, because a
         // summary does not show which targets the rules share.
-        for rule in arrival.rule_lists().traffic() {
+        for (_, rule) in arrival.summary.traffic() {
             counts.note_unusable(rule);
         }
         *counts.covered.get_or_insert_default() += arrival.summary.window;
     }
 
     /// Counts the requests of a rule at one node.
-    pub(super) fn add_rule(&mut self, report: &RuleReport<'_>, arrival: &ReceivedSummary<'_>) {
-        for rule in &report.traffic {
+    pub(super) fn add_rule(&mut self, report: &RuleSummary, arrival: &ReceivedSummary<'_>) {
+        if let Some(rule) = &report.traffic {
             let counts = self.open.get_or_insert_default();
             for target in &rule.targets {
                 counts.add_latencies(&target.latencies);
             }
             counts.note_unusable(rule);
-            if arrival.outcomes.is_none() {
+            if arrival.summary.details.is_none() {
                 counts.add_outcomes(&rule.requests.into());
             }
         }
 
-        for rule in &report.outcomes {
+        if let Some(rule) = &report.outcomes {
             self.open.get_or_insert_default().add_outcomes(&rule.outcomes);
         }
     }

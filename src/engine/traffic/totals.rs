@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use tradewind_model::reports::cache_traffic::CacheRequests;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::refusal::RefusalReason;
-use tradewind_model::reports::traffic::{Figures, Requests, TrafficSummary};
+use tradewind_model::reports::summary::TrafficSummary;
+use tradewind_model::reports::traffic::{Figures, Requests};
 
 use super::arrival::{ReceivedSummary, RegionIndex};
 use crate::refusals::stats::{RefusalStep, RefusedShare};
@@ -56,11 +57,11 @@ impl FleetSecond {
         let region = self.regions.entry(arrival.region).or_default();
         region.requests.add(summary.total);
         region.latencies += &summary.latencies;
-        region.unanswered = region.unanswered.saturating_add(arrival.total().unanswered());
+        region.unanswered = region.unanswered.saturating_add(summary.total_outcomes().unanswered());
         if let Some(cache) = &summary.cache {
             self.cache.add(&cache.total);
         }
-        self.has_waiting_rules |= arrival.outcomes.is_some_and(|it| it.has_waiting_rules);
+        self.has_waiting_rules |= summary.details.as_ref().is_some_and(|it| it.has_waiting_rules);
 
         let Some(refusals) = &summary.refusals else {
             self.has_more_sites = true;

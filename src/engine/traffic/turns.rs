@@ -13,12 +13,11 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED_TARGETS, OtherAttempts, OutcomeSummary, RuleOutcomes, Symptom,
+    MAX_LISTED_TARGETS, OtherAttempts, RuleOutcomes, Symptom,
 };
 use tradewind_model::reports::refusal::RuleRefusals;
-use tradewind_model::reports::traffic::{
-    Attempts, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
-};
+use tradewind_model::reports::summary::{RuleSummary, TrafficSummary};
+use tradewind_model::reports::traffic::{Attempts, RuleTraffic, TargetCondition, TargetTraffic};
 use tradewind_model::rule::target::TargetAddress;
 
 use super::medians::Median;
@@ -48,12 +47,10 @@ pub struct Turns {
     accepted: u64,
     /// The number of the next summary.
     number: u64,
-    /// Whether the orchestrator ignores attempts at targets unless they are listed under their
-    /// rules. See `SummaryBudget::needs_rules`.
-    pub needs_rules: bool,
 }
 
 /// What has happened at one rule since the last summary.
+#[derive(Default)]
 pub struct RuleUpdate {
     /// The outcomes of the rule's requests.
     pub outcomes: RuleOutcomes,
@@ -66,6 +63,7 @@ pub struct RuleUpdate {
 }
 
 struct PendingRule {
+    id: RuleId,
     /// The accumulated traffic. Its `targets` and `rejected_at` cover only the last interval.
     news: RuleUpdate,
     refusals: Option<Box<RuleRefusals>>,
@@ -88,55 +86,40 @@ struct PendingTarget {
 
 impl Turns {
     /// Adds the latest traffic of a rule. Call it once before each summary.
-    pub fn add(&mut self, news: RuleUpdate, now: Moment) {
+    pub fn add(&mut self, id: &RuleId, news: RuleUpdate, now: Moment) {
         self.accepted += news.outcomes.outcomes.accepted();
-        self.rule(&news.outcomes.rule, now).add(news, now);
+        self.rule(id, now).add(news, now);
     }
 
     /// Adds the refusals of a rule, which may no longer exist. The number of answered requests
     /// comes from `add` instead.
-    pub fn add_refusals(&mut self, new: &RuleRefusals, now: Moment) {
-        let rule = self.rule(&new.rule, now);
-        let sums =
-            rule.refusals.get_or_insert_with(|| Box::new(RuleRefusals::new(new.rule.clone())));
+    pub fn add_refusals(&mut self, id: &RuleId, new: &RuleRefusals, now: Moment) {
+        let sums = self.rule(id, now).refusals.get_or_insert_default();
         for refusals in &new.causes {
             refusals.add_to(&mut sums.causes);
         }
         sums.limited.merge(&new.limited);
     }
 
-    /// Fills a summary with up to `room` rules and half as many targets, most important first.
-    pub fn fill(
-        &mut self,
-        room: usize,
-        summary: &mut TrafficSummary,
-        outcomes: &mut OutcomeSummary,
-        now: Moment,
-    ) {
+    /// Fills a summary that has no rules yet with up to `room` rules and half as many targets, most
+    /// important first.
+    pub fn fill(&mut self, room: usize, summary: &mut TrafficSummary, now: Moment) {
         // List the rules whose turn it is.
         let number = self.number;
         let mut waiting: Vec<_> = self.rules.values_mut().filter(|it| it.since.is_some()).collect();
-        let mut further = Vec::new();
+        let mut further_entries = room;
         let mut unlisted = Vec::new();
-        for rule in choose(&mut waiting, room, number, self.needs_rules) {
-            further.extend(rule.list(summary, outcomes));
+        for rule in choose(&mut waiting, room, number) {
+            summary.rules.push(rule.list(&mut further_entries));
             unlisted.append(&mut rule.take_targets());
-        }
-
-        // Add the extra entries that hold only targets.
-        if self.needs_rules {
-            further.extend(waiting.iter_mut().filter_map(|it| it.list_attempts()));
-        }
-        summary.rules.extend(further.into_iter().take(room));
-        if let Some(refusals) = &mut summary.refusals {
-            refusals.rules.sort_by_key(|it| Reverse(it.refused()));
         }
 
         // Report that rules are left out, and the total of accepted requests if the listed rules do
         // not add up to it.
-        outcomes.has_waiting_rules = !waiting.is_empty();
-        let listed: u64 = outcomes.rules.iter().map(|it| it.outcomes.accepted()).sum();
-        outcomes.accepted = Some(take(&mut self.accepted)).filter(|accepted| *accepted != listed);
+        let listed: u64 = summary.outcomes().map(|(_, it)| it.outcomes.accepted()).sum();
+        let details = summary.details.get_or_insert_default();
+        details.has_waiting_rules = !waiting.is_empty();
+        details.accepted = Some(take(&mut self.accepted)).filter(|accepted| *accepted != listed);
 
         // Report the remaining attempts by target, without their rules.
         for rule in waiting {
@@ -145,7 +128,7 @@ impl Turns {
         for (address, traffic) in unlisted {
             self.add_attempts(address, &traffic);
         }
-        outcomes.other_attempts = self.take_attempts(room / 2);
+        details.other_attempts = self.take_attempts(room / 2);
 
         // Advance to the next summary, and forget idle rules.
         self.number += 1;
@@ -155,12 +138,8 @@ impl Turns {
 
     fn rule(&mut self, id: &RuleId, now: Moment) -> &mut PendingRule {
         let rule = self.rules.entry(id.clone()).or_insert_with(|| PendingRule {
-            news: RuleUpdate {
-                outcomes: RuleOutcomes::new(id.clone()),
-                version: None,
-                failed_with: 0,
-                targets: Vec::new(),
-            },
+            id: id.clone(),
+            news: RuleUpdate::default(),
             refusals: None,
             slow: 0,
             median: None,
@@ -224,25 +203,6 @@ impl PendingRule {
         self.news.outcomes.outcomes.requests
     }
 
-    fn attempts(&self) -> u64 {
-        self.news.targets.iter().map(|(_, it)| it.attempts.total()).sum()
-    }
-
-    /// Takes the attempts of the last interval as a summary entry. The request counts keep waiting
-    /// for the rule's turn.
-    fn list_attempts(&mut self) -> Option<RuleTraffic> {
-        let targets: Vec<_> =
-            self.take_targets().into_iter().take(MAX_LISTED_TARGETS).map(|(_, it)| it).collect();
-        let rule = self.news.outcomes.rule.clone();
-        (!targets.is_empty()).then_some(RuleTraffic {
-            rule,
-            version: self.news.version,
-            requests: Default::default(),
-            failed_with: 0,
-            targets,
-        })
-    }
-
     fn symptoms(&self) -> u64 {
         let unmatched = self.refusals.as_ref().map_or(0, |it| it.unmatched());
         self.news.outcomes.outcomes.symptoms.iter().sum::<u64>() + self.slow + unmatched
@@ -257,27 +217,20 @@ impl PendingRule {
         self.fails() || self.symptoms() >= MIN_SYMPTOMS.max(self.requests() / ORDINARY_RATIO)
     }
 
-    /// Moves the rule's pending traffic into a summary. Returns further entries if the unhealthy
-    /// targets do not fit into one.
-    fn list(
-        &mut self,
-        summary: &mut TrafficSummary,
-        outcomes: &mut OutcomeSummary,
-    ) -> Vec<RuleTraffic> {
-        // Move the outcomes and the refusals into the summary.
-        let id = self.news.outcomes.rule.clone();
-        let sums = replace(&mut self.news.outcomes, RuleOutcomes::new(id.clone()));
-        let mut requests = sums.outcomes.answered();
+    /// Takes the rule's pending traffic as an entry of a summary. Its unhealthy targets may need
+    /// further entries on the wire, of which `further_entries` are left.
+    fn list(&mut self, further_entries: &mut usize) -> RuleSummary {
+        let outcomes = take(&mut self.news.outcomes);
+        let requests = outcomes.outcomes.answered();
         self.since = None;
         self.slow = 0;
-        if sums != self.news.outcomes {
-            outcomes.rules.push(sums);
-        }
 
+        let mut entry = RuleSummary::new(self.id.clone());
+        entry.outcomes = (outcomes != RuleOutcomes::default()).then_some(outcomes);
         if let Some(mut refusals) = self.refusals.take() {
             refusals.answered = requests.answered;
             refusals.causes.sort_by_key(|it| Reverse(it.requests));
-            summary.refusals.get_or_insert_default().rules.push(*refusals);
+            entry.refusals = Some(*refusals);
         }
 
         // List all unhealthy targets first, then the busiest.
@@ -286,23 +239,16 @@ impl PendingRule {
             (it.state == TargetCondition::Used, Reverse(it.attempts.total()))
         });
         let unhealthy = pending.partition_point(|(_, it)| it.state != TargetCondition::Used);
-        let listed = unhealthy.max(MAX_LISTED_TARGETS).min(pending.len());
-        let targets: Vec<_> = pending.drain(..listed).map(|(_, traffic)| traffic).collect();
-        if requests.answered == 0 && targets.is_empty() {
-            return Vec::new();
-        }
+        let room = MAX_LISTED_TARGETS * (1 + *further_entries);
+        let listed = unhealthy.clamp(MAX_LISTED_TARGETS, room).min(pending.len());
+        *further_entries -= listed.saturating_sub(1) / MAX_LISTED_TARGETS;
 
-        // Split the targets into entries. Only the first entry carries the request counts.
-        let mut entry = |targets: &[TargetTraffic]| RuleTraffic {
-            rule: id.clone(),
-            version: self.news.version,
-            requests: take(&mut requests),
-            failed_with: take(&mut self.news.failed_with),
-            targets: targets.to_vec(),
-        };
-        let mut chunks = targets.chunks(MAX_LISTED_TARGETS);
-        summary.rules.push(entry(chunks.next().unwrap_or_default()));
-        chunks.map(entry).collect()
+        let targets: Vec<_> = pending.drain(..listed).map(|(_, traffic)| traffic).collect();
+        if requests.answered > 0 || !targets.is_empty() {
+            let (version, failed_with) = (self.news.version, take(&mut self.news.failed_with));
+            entry.traffic = Some(RuleTraffic { version, requests, failed_with, targets });
+        }
+        entry
     }
 
     fn take_targets(&mut self) -> Vec<(Arc<TargetAddress>, TargetTraffic)> {
@@ -318,7 +264,6 @@ fn choose<'a>(
     waiting: &mut Vec<&'a mut PendingRule>,
     room: usize,
     number: u64,
-    needs_rules: bool,
 ) -> Vec<&'a mut PendingRule> {
     for rule in waiting.iter_mut().filter(|it| it.has_errors()) {
         rule.unhealthy_until = number + PRIORITY_SUMMARIES;
@@ -338,12 +283,7 @@ fn choose<'a>(
     // Add the busiest rules.
     let for_busiest = room - room / 8 - chosen.len();
     chosen.extend(take_first(waiting, for_busiest, |it| {
-        let weight = if needs_rules && it.attempts() > 0 {
-            (it.attempts(), it.requests())
-        } else {
-            (0, it.requests() + SYMPTOM_WEIGHT * it.symptoms())
-        };
-        (Reverse(weight), it.since)
+        (Reverse(it.requests() + SYMPTOM_WEIGHT * it.symptoms()), it.since)
     }));
 
     // Fill the rest with the rules that have waited longest.

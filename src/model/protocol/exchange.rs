@@ -11,7 +11,7 @@ use crate::ledger::delta::Delta;
 use crate::ledger::head::Beacon;
 use crate::ledger::key::KeyLink;
 use crate::ledger::overrides::Override;
-use crate::reports::outcome_counts::TrafficReport;
+use crate::reports::summary::TrafficSummary;
 use crate::rule::rate_limit::{OthersUsage, UsageReport};
 
 /// A message from a node to its orchestrator.
@@ -30,7 +30,7 @@ pub enum FromNode {
     /// `Welcome::takes_goodbye` is set.
     Goodbye,
     /// A summary of the node's recent requests.
-    Traffic(Box<TrafficReport>),
+    Traffic(Box<TrafficSummary>),
     /// The usage of shared rate limits at this node, and at neighbours that have no orchestrator.
     Usage(Vec<UsageReport>),
     /// Batches of purges that the orchestrator has asked for.

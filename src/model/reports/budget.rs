@@ -20,9 +20,6 @@ pub struct SummaryBudget {
     pub interval: Duration,
     /// The maximum number of rules in one summary.
     pub rules: usize,
-    /// Whether the orchestrator ignores attempts that are not listed under a rule, as releases up
-    /// to 0.5.0 do.
-    pub needs_rules: bool,
 }
 
 impl SummaryBudget {
@@ -38,16 +35,12 @@ impl SummaryBudget {
             _ => MIN_RULES,
         };
 
-        SummaryBudget {
-            interval: Duration::from_secs(seconds).min(MAX_INTERVAL),
-            rules,
-            needs_rules: false,
-        }
+        SummaryBudget { interval: Duration::from_secs(seconds).min(MAX_INTERVAL), rules }
     }
 
-    /// The budget if the orchestrator specifies only an interval, as releases up to 0.5.0 do.
+    /// The budget until the first one arrives, because a `Welcome` states only the interval.
     pub fn of_interval(interval: Duration) -> SummaryBudget {
-        SummaryBudget { interval, rules: MIN_RULES, needs_rules: true }
+        SummaryBudget { interval, rules: MIN_RULES }
     }
 }
 

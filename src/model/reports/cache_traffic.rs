@@ -1,6 +1,5 @@
 //! What the response cache did with requests, as counts that add up over nodes.
 
-use crate::ids::RuleId;
 use crate::words;
 
 words! {
@@ -48,17 +47,13 @@ pub struct CacheSize {
 pub struct CacheSummary {
     /// The requests of all rules with a cache.
     pub total: CacheRequests,
-    /// The counts of each rule. Rules with `hidden_failures` come first, then the busiest.
-    pub rules: Vec<RuleCacheTraffic>,
     /// What the cache holds at the time of the summary.
     pub size: CacheSize,
 }
 
 /// The requests of one rule with a cache.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleCacheTraffic {
-    /// The id of the rule.
-    pub rule: RuleId,
     /// The rule's requests, by cache result.
     pub requests: CacheRequests,
     /// The most frequent reason why a response was not stored, and the number of those responses.
@@ -66,14 +61,26 @@ pub struct RuleCacheTraffic {
 }
 
 /// How cookies have affected the cache of one rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleCookies {
-    /// The id of the rule.
-    pub rule: RuleId,
     /// The responses that were not stored because their requests had a cookie.
     pub misses: u64,
     /// The cookie name in the last `Set-Cookie` header that was withheld from a client.
     pub dropped: Option<String>,
+}
+
+impl RuleCacheTraffic {
+    /// The key by which a summary prefers rules: those with hidden failures, and then the busiest.
+    pub fn importance(&self) -> (u64, u64) {
+        (self.requests.hidden_failures, self.requests.total())
+    }
+}
+
+impl RuleCookies {
+    /// The key by which a summary prefers rules: those that drop a cookie, and then by misses.
+    pub fn importance(&self) -> (bool, u64) {
+        (self.dropped.is_some(), self.misses)
+    }
 }
 
 impl CacheResult {

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::outcome_counts::Symptom;
-use crate::ids::RuleId;
 use crate::words;
 
 /// The number of leading segments that a path pattern keeps.
@@ -96,16 +95,6 @@ pub struct RequestSample {
     pub symptom: Option<Symptom>,
     /// The time until a target's response head. `None` without one, and for an upload.
     pub latency: Option<Duration>,
-}
-
-/// What the bad requests of a rule have in common at one node. It replaces the node's previous list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RuleFaultLocations {
-    /// The id of the rule.
-    pub rule: RuleId,
-    /// The common traits. For each symptom that the node has examined, they include at least the
-    /// most frequent status.
-    pub places: Vec<FaultLocation>,
 }
 
 /// A trait, such as a path or a target, that most requests with a symptom have in common.

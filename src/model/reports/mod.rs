@@ -1,6 +1,6 @@
 //! What a node measures and counts, in forms that add up over time and over nodes.
 //!
-//! Begin with [`traffic::TrafficSummary`], which a node sends to its orchestrator.
+//! Begin with [`summary::TrafficSummary`], which a node sends to its orchestrator.
 
 pub mod budget;
 pub mod cache_traffic;
@@ -19,6 +19,7 @@ pub mod responses;
 pub mod roles;
 pub mod rule_counts;
 pub mod span;
+pub mod summary;
 pub mod traffic;
 pub mod tunnels;
 
@@ -27,9 +28,9 @@ mod tests {
     use super::connections::ConnectionFault;
     use super::outcome_counts::TargetError;
 
-    /// These strings read like messages, but a node of another release would drop a reworded one.
+    /// These strings read like messages, but a receiver would drop a reworded one.
     #[test]
-    fn error_descriptions_of_earlier_releases_still_parse() {
+    fn error_descriptions_on_the_wire_still_parse() {
         for text in [
             "has a name that no longer resolves in DNS",
             "has a name that does not resolve in DNS",

@@ -1,5 +1,4 @@
-//! The outcomes of requests as clients experience them, which a node reports together with its
-//! `TrafficSummary`.
+//! The outcomes of requests as clients experience them.
 //!
 //! Each request is counted once, and has at most one symptom. All counts can be summed over nodes
 //! and time.
@@ -8,17 +7,8 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use super::latencies::Latencies;
-use super::refusal::RuleRefusals;
-use super::traffic::{Attempts, RuleTraffic};
-use crate::ids::RuleId;
-use crate::moment::WallTime;
-use crate::reports::cache_traffic::RuleCookies;
-use crate::reports::connections::Connections;
-use crate::reports::fault_locations::{ReplicaSet, RuleFaultLocations};
-use crate::reports::roles::RuleRole;
-use crate::reports::rule_counts::RuleCounts;
-use crate::reports::traffic::{Figures, Requests, TrafficSummary};
-use crate::reports::tunnels::Tunnels;
+use super::rule_counts::RuleCounts;
+use super::traffic::{Attempts, Figures, Requests};
 use crate::words;
 
 words! {
@@ -90,77 +80,9 @@ pub struct Outcomes {
     pub symptoms: [u64; Symptom::ALL.len()],
 }
 
-/// The request outcomes and target health that one node reports.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OutcomeSummary {
-    /// All requests since the last summary, also those that were shed before routing.
-    pub total: Outcomes,
-    /// The outcomes of some rules. Rules are listed in turns, and each entry covers the requests
-    /// since the rule was last listed.
-    pub rules: Vec<RuleOutcomes>,
-    /// Whether some rules with requests were deferred to a later summary.
-    pub has_waiting_rules: bool,
-    /// The number of requests that rules have accepted since the last summary. `None` if it equals
-    /// the sum over `rules`.
-    pub accepted: Option<u64>,
-    /// The traffic of the rules that do not fit into the `TrafficSummary`.
-    pub more_rules: Vec<RuleTraffic>,
-    /// The refusals of the rules that do not fit into the `TrafficSummary`.
-    pub more_refusals: Vec<RuleRefusals>,
-    /// The attempts that are not reported under any listed rule.
-    pub other_attempts: Vec<OtherAttempts>,
-    /// For each rule in `TrafficSummary::rollouts`, the outcomes in the current stage and before
-    /// the rollout.
-    pub rollouts: Vec<(RuleId, [Outcomes; 2])>,
-    /// The URLs of targets that fail a health check, each with the result of its last probe.
-    pub failing_checks: Vec<(String, String)>,
-    /// The URLs of targets whose health checks say that they are out of service on purpose.
-    pub planned_downtimes: Vec<String>,
-    /// The URLs of targets with `via: fallback` that the node reaches only through relays.
-    pub fallbacks: Vec<String>,
-    /// The passed-through connections by rule and target, the highest counts first.
-    pub tunnels: Vec<Tunnels>,
-    /// Whether `failing_checks` is complete, so that all other health checks of the node pass.
-    pub lists_all_checks: bool,
-    /// The common traits of each rule's bad requests. They are sent when they change, and repeated
-    /// periodically.
-    pub places: Vec<RuleFaultLocations>,
-    /// The replicas of targets. Sets that have changed or have unused replicas are always listed,
-    /// and the others in turns.
-    pub replicas: Vec<ReplicaSet>,
-    /// The URLs of targets whose last attempt got no response, or whose name no longer resolves.
-    pub target_errors: Vec<(String, TargetError)>,
-    /// The rules whose caches were affected by cookies since the last summary.
-    pub cookies: Vec<RuleCookies>,
-    /// The connections of clients since the last summary.
-    pub connections: Connections,
-    /// The rules that have refused credentials, each with the last `auth_failure` of the access log.
-    pub auth_failures: Vec<(RuleId, String)>,
-    /// Whether a traffic thread has hardly been idle lately.
-    pub lacks_cpu: bool,
-    /// The relays that are cut off from their targets: they reach none of those that other relays
-    /// reach. Each is listed with its region.
-    pub cut_off_relays: Vec<(String, String)>,
-    /// The roles that the health checks of rules select, the worst first.
-    pub roles: Vec<RuleRole>,
-    /// A rule whose targets in the node's region have zones, if the node has no zone.
-    pub rule_needing_zone: Option<RuleId>,
-    /// The rules with a `localhost` target that the node may not connect to, each with that URL.
-    pub forbidden_targets: Vec<(RuleId, String)>,
-    /// The expiry times of those certificates in `TrafficSummary::expiring` that are urgent.
-    pub imminent_expiries: Vec<WallTime>,
-    /// The `client_tag`s of the clients that the node has served since the last summary, or that
-    /// have an open tunnel. Only the lowest `MAX_CLIENT_TAGS` are listed, in ascending order.
-    pub clients: Vec<u32>,
-    /// The symptoms that the node's release cannot detect. The node counts such requests as good.
-    pub unknown_symptoms: &'static [Symptom],
-}
-
 /// The outcomes of one rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleOutcomes {
-    /// The id of the rule.
-    pub rule: RuleId,
     /// The rule's requests and their symptoms.
     pub outcomes: Outcomes,
     /// The number of requests that have ended. In contrast, `outcomes` counts a request at its
@@ -187,15 +109,6 @@ pub struct OtherAttempts {
     pub latencies: Latencies,
 }
 
-/// One complete traffic report of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrafficReport {
-    /// The part of the report that all releases send.
-    pub summary: TrafficSummary,
-    /// The outcomes that clients experienced. `None` from releases up to 0.2.0.
-    pub outcomes: Option<OutcomeSummary>,
-}
-
 /// Everything by which a rollout judges the requests of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ObservedTraffic {
@@ -210,11 +123,6 @@ impl Symptom {
     /// other symptoms, such as redirects, can be normal, and indicate a fault only if they replace
     /// good responses.
     pub const UNSUCCESSFUL: &[Symptom] = Symptom::ALL.split_at(Symptom::Unfinished as usize).0;
-
-    /// The symptoms that a release cannot detect if it supports only the first `known` symptoms.
-    pub fn beyond(known: usize) -> &'static [Symptom] {
-        Symptom::ALL.get(known..).unwrap_or_default()
-    }
 
     /// The symptom of a request whose client left after waiting this long.
     pub fn of_leaving(waited: Duration) -> Symptom {
@@ -308,24 +216,11 @@ impl IndexMut<Symptom> for Outcomes {
 }
 
 impl RuleOutcomes {
-    /// Creates empty counts for a rule.
-    pub fn new(rule: RuleId) -> RuleOutcomes {
-        RuleOutcomes {
-            rule,
-            outcomes: Outcomes::default(),
-            ended: 0,
-            rejected_with: 0,
-            rejected_at: Vec::new(),
-            events: RuleCounts::default(),
-        }
-    }
-
     /// Adds the counts of an earlier interval that no summary has listed.
     pub fn add_earlier(&mut self, earlier: &RuleOutcomes) {
         // Every field is named, so that a new one cannot be forgotten. `rejected_at` covers only
         // the last interval, like the attempts that it is compared with.
-        let RuleOutcomes { rule: _, outcomes, ended, rejected_with, rejected_at: _, events } =
-            earlier;
+        let RuleOutcomes { outcomes, ended, rejected_with, rejected_at: _, events } = earlier;
 
         self.outcomes.add(outcomes);
         self.ended += ended;
@@ -353,7 +248,7 @@ impl ObservedTraffic {
 /// The wait after which an abandoned request may be a long poll. Most people give up sooner, and
 /// most long polls last longer.
 pub const LONG_POLL_SECONDS: u64 = 15;
-/// Maximum targets in one `RuleTraffic` on the wire.
+/// Maximum targets in one entry on the wire. A rule lists more only if they are unhealthy.
 pub const MAX_LISTED_TARGETS: usize = 8;
-/// Maximum entries in most lists of an `OutcomeSummary`.
+/// Maximum entries in most lists of `NodeDetails`.
 pub const MAX_LISTED: usize = 48;

@@ -46,10 +46,6 @@ pub struct RefusalSummary {
     pub by_status: StatusClasses,
     /// The refused requests of all rules together, the most frequent first.
     pub causes: Vec<Refusals>,
-    /// Rules that have a rate limit or had refusals lately, those with most refusals first.
-    pub rules: Vec<RuleRefusals>,
-    /// The sites that applied to requests, the busiest first.
-    pub sites: Vec<(RuleId, SiteRequests)>,
     /// Whether sites were left out for lack of room.
     pub has_more_sites: bool,
 }
@@ -74,12 +70,10 @@ pub struct RefusalReason {
     pub by: Option<RuleId>,
 }
 
-/// The refusals among the requests for one rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The refusals among the requests for one rule. The cause `NoRule` counts for the rule that would
+/// have matched before it was deleted or changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleRefusals {
-    /// The rule that matched. For the cause `NoRule` it is the rule that would have matched before
-    /// it was deleted or changed.
-    pub rule: RuleId,
     /// All requests that the rule matched, which excludes those refused with `NoRule`.
     pub answered: u64,
     /// The rule's refusals by reason, the most frequent first.
@@ -126,11 +120,6 @@ impl Refusals {
 }
 
 impl RuleRefusals {
-    /// Creates empty counts for a rule.
-    pub fn new(rule: RuleId) -> RuleRefusals {
-        RuleRefusals { rule, answered: 0, causes: Vec::new(), limited: ClientSample::default() }
-    }
-
     /// The total number of refused requests.
     pub fn refused(&self) -> u64 {
         self.causes.iter().map(|one| one.requests).sum()

@@ -1,58 +1,9 @@
-//! The periodic summary of a node's requests, for the orchestrator's overview.
-//!
-//! A summary consists of counts, so the summaries of many nodes can be added. It lists the busiest
-//! and the recently changed rules, while `total` covers all rules.
+//! The counts of requests and attempts that a traffic summary consists of.
 
-use std::time::Duration;
-
-use super::cache_traffic::CacheSummary;
-use super::expiry::FileCertificates;
 use super::latencies::{BUCKETS, Latencies};
-use super::refusal::RefusalSummary;
-use super::relay_problem::RelayProblem;
 use super::responses::{PLACES, Responses};
 use crate::ids::{RuleId, Version};
-use crate::login::AuthProblem;
-use crate::moment::WallTime;
-use crate::readiness::NotReady;
 use crate::words;
-
-/// The requests of one node since its last summary.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrafficSummary {
-    /// The period that the summary covers.
-    pub window: Duration,
-    /// Requests of all rules, and those that no rule matched.
-    pub total: Requests,
-    /// The times until the response head. They cover at least the rules listed in `rules`.
-    pub latencies: Latencies,
-    /// The traffic of individual rules, the busiest first.
-    pub rules: Vec<RuleTraffic>,
-    /// The shortest round trip to a neighbour in each other region.
-    pub distances: Vec<(String, Duration)>,
-    /// The stats of the rules that are being rolled out.
-    pub rollouts: Vec<RolloutFigures>,
-    /// Whether the node's release supports rollouts.
-    pub takes_rollouts: bool,
-    /// When the summary was made, by the node's clock. 0 if not reported.
-    pub made: WallTime,
-    /// Certificates of the node that have expired or should have been renewed, and when they expire.
-    pub expiring: Vec<(String, WallTime)>,
-    /// Clients that were refused because of a rate limit, the most frequent first.
-    pub refused: Vec<RefusedClient>,
-    /// The requests that the node itself refused. `None` from earlier releases.
-    pub refusals: Option<RefusalSummary>,
-    /// Password files, keys and auth services that the node cannot use, the worst first.
-    pub auth_problems: Vec<AuthProblem>,
-    /// Problems with the relays of the regions that the node's rules need, the worst first.
-    pub relay_problems: Vec<RelayProblem>,
-    /// A `ready` rule that answers 503 at the node, if there is one.
-    pub not_ready: Option<NotReady>,
-    /// The names in the node's certificate files; none from earlier releases.
-    pub file_certificates: Option<FileCertificates>,
-    /// The activity of the response cache. `None` if the cache is empty and had no requests.
-    pub cache: Option<CacheSummary>,
-}
 
 /// A client that has reached a rate limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,10 +32,8 @@ pub struct Requests {
 }
 
 /// The requests of one rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleTraffic {
-    /// The id of the rule.
-    pub rule: RuleId,
     /// The version that is active at the node. `None` if the rule exists only as a temporary
     /// overlay there.
     pub version: Option<Version>,
@@ -129,25 +78,8 @@ pub struct Figures {
     pub requests: Requests,
     /// The times until the response head.
     pub latencies: Latencies,
-    /// The targets' responses by status and size. Earlier releases do not report them.
+    /// The targets' responses by status and size.
     pub responses: Responses,
-}
-
-/// The stats of one node for a rule that is being rolled out.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RolloutFigures {
-    /// The id of the rule.
-    pub rule: RuleId,
-    /// The rule version to which the stats belong. Each stage of a rollout has its own version.
-    pub version: Version,
-    /// Whether the node uses the new version.
-    pub uses_new: bool,
-    /// The stats since the node received the current stage.
-    pub now: Figures,
-    /// The stats from before the rollout reached the node.
-    pub before: Figures,
-    /// Requests that wait for a response.
-    pub waiting: u32,
 }
 
 words! {

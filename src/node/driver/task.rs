@@ -20,7 +20,7 @@ use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::Report;
 use tradewind_model::protocol::report_details::{MAX_SUMMARY_BYTES, NodeLinks, ReportDetails};
 use tradewind_model::reports::budget::SummaryBudget;
-use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;
@@ -332,9 +332,9 @@ impl NodeDriver {
         }
     }
 
-    fn send_traffic(&mut self, report: TrafficReport) {
+    fn send_traffic(&mut self, report: TrafficSummary) {
         let encode = || encode_within(&report, MAX_SUMMARY_BYTES);
-        self.engine.offer_summary(report.summary.made, encode, self.clock.now());
+        self.engine.offer_summary(report.made, encode, self.clock.now());
 
         if !self.summary_budget.interval.is_zero() {
             self.follow.send(FromNode::Traffic(Box::new(report)));

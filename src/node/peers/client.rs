@@ -34,7 +34,7 @@ use tradewind_model::protocol::peer::PeerCard;
 use tradewind_model::protocol::purge::PurgePositions;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_model::reports::latency::LatencyInfoRow;
-use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::rate_limit::{BucketLevel, UsageReport};
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
@@ -277,7 +277,7 @@ impl PeerClient {
     pub(crate) async fn traffic_summary(
         &self,
         from: PeerAddr,
-    ) -> Result<(u64, TrafficReport), PeerError> {
+    ) -> Result<(u64, TrafficSummary), PeerError> {
         let call = async {
             let response = self.get(from, "/v1/traffic", PROTOBUF).await?;
             let number = response.headers().get(SUMMARY_HEADER);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tradewind_model::reports::cache_traffic::{
     CacheSize, CacheSummary, RuleCacheTraffic, RuleCookies,
 };
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::reports::traffic::Requests;
 use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::cache::store::Statistics;
@@ -14,45 +15,48 @@ use tradewind_proxy::routes::active::ActiveRoute;
 /// The most rules in a cache summary. More would not fit into a message anyway.
 const RULES_MAX: usize = 64;
 
-/// Summarises the cache's activity since the last summary. `busy` holds all rules with requests in
-/// that time. Returns `None` if the cache is empty and had no requests.
-pub(super) fn summarize(
+/// Adds the cache's activity since the last summary, unless the cache is empty and had no requests.
+/// `busy` holds all rules with requests in that time.
+pub(super) fn add_stats(
     busy: &[(Requests, &Arc<ActiveRoute>)],
     store: Statistics,
-) -> Option<CacheSummary> {
+    summary: &mut TrafficSummary,
+) {
     let size = CacheSize { bytes: store.bytes, limit_bytes: store.limit, entries: store.entries };
-    let mut summary = CacheSummary { size, ..CacheSummary::default() };
-
+    let mut cache = CacheSummary { size, ..CacheSummary::default() };
+    let mut rules = Vec::new();
     for (_, route) in busy {
         let Some(counters) = route.payload.stats.counters.used_cache() else { continue };
         let (requests, unstored) = counters.take();
         if requests.total() > 0 {
-            summary.total.add(&requests);
+            cache.total.add(&requests);
             let unstored = unstored.map(|(reason, count)| (reason.to_owned(), count));
-            summary.rules.push(RuleCacheTraffic { rule: route.id.clone(), requests, unstored });
+            rules.push((&route.id, RuleCacheTraffic { requests, unstored }));
         }
     }
 
-    let rules = &mut summary.rules;
-    rules.sort_by_key(|rule| Reverse((rule.requests.hidden_failures, rule.requests.total())));
-    rules.truncate(RULES_MAX);
-    (!rules.is_empty() || size.entries > 0).then_some(summary)
+    summary.cache = (!rules.is_empty() || size.entries > 0).then_some(cache);
+    rules.sort_by_key(|(_, traffic)| Reverse(traffic.importance()));
+    for (id, traffic) in rules.into_iter().take(RULES_MAX) {
+        summary.rule_mut(id).cache = Some(traffic);
+    }
 }
 
-/// The rules whose caches were affected by cookies since the last summary, the worst first.
-pub(super) fn cookies(busy: &[(Requests, &Arc<ActiveRoute>)]) -> Vec<RuleCookies> {
+/// Adds the rules whose caches were most affected by cookies since the last summary.
+pub(super) fn add_cookies(busy: &[(Requests, &Arc<ActiveRoute>)], summary: &mut TrafficSummary) {
     let mut rules = Vec::new();
     for (_, route) in busy {
         let Some(counters) = route.payload.stats.counters.used_cache() else { continue };
         let (misses, dropped) = counters.take_cookies();
         if misses > 0 || dropped.is_some() {
-            rules.push(RuleCookies { rule: route.id.clone(), misses, dropped });
+            rules.push((&route.id, RuleCookies { misses, dropped }));
         }
     }
 
-    rules.sort_by_key(|rule| Reverse((rule.dropped.is_some(), rule.misses)));
-    rules.truncate(RULES_MAX);
-    rules
+    rules.sort_by_key(|(_, cookies)| Reverse(cookies.importance()));
+    for (id, cookies) in rules.into_iter().take(RULES_MAX) {
+        summary.rule_mut(id).cookies = Some(cookies);
+    }
 }
 
 /// Writes the gauges and counters of the store as Prometheus text.

@@ -31,7 +31,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::follow::FeedState;
 use tradewind_model::protocol::report_details::{NodeLinks, NodeWarning};
-use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_proxy::routes::sites::Routes;
@@ -79,7 +79,7 @@ struct State {
     /// The requests of this node, and of its neighbours while there is no orchestrator.
     traffic: FleetTraffic,
     /// This node's latest traffic summary, with its sequence number.
-    summary: (u64, TrafficReport),
+    summary: (u64, TrafficSummary),
     received: Option<ReceivedDocument>,
     outline: FleetOutline,
     /// Every neighbour since the orchestrator was last reachable. Lost neighbours are kept, so that
@@ -147,20 +147,14 @@ impl FleetPage {
     }
 
     /// Records this node's latest traffic summary.
-    pub(crate) fn note_own(&self, report: &TrafficReport) {
+    pub(crate) fn note_own(&self, report: &TrafficSummary) {
         let mut state = self.state();
-        state.traffic.add_summary(
-            &self.node,
-            &self.region,
-            &report.summary,
-            report.outcomes.as_ref(),
-            self.clock.now(),
-        );
+        state.traffic.add_summary(&self.node, &self.region, report, self.clock.now());
         state.summary = (state.summary.0 + 1, report.clone());
     }
 
     /// Returns this node's latest traffic summary, with its sequence number.
-    pub(crate) fn own_summary(&self) -> (u64, TrafficReport) {
+    pub(crate) fn own_summary(&self) -> (u64, TrafficSummary) {
         self.state().summary.clone()
     }
 
@@ -229,7 +223,7 @@ impl FleetPage {
     }
 
     fn links(&self, state: &State) -> Arc<NodeLinks> {
-        let (_, TrafficReport { summary, .. }) = &state.summary;
+        let (_, summary) = &state.summary;
         let detours = self.relays.detours();
         let now = self.clock.now();
         let process = self.process.figures(now);
@@ -413,13 +407,7 @@ impl FleetPage {
             let Ok(Ok((number, report))) = answer else { continue };
             let previous = numbers.insert(address, number);
             if previous != Some(number) {
-                state.traffic.add_summary(
-                    &node,
-                    &region,
-                    &report.summary,
-                    report.outcomes.as_ref(),
-                    now,
-                );
+                state.traffic.add_summary(&node, &region, &report, now);
             }
         }
 

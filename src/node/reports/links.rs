@@ -10,7 +10,7 @@ use tradewind_model::protocol::report_details::{
     DetourLink, MAX_LINKS, NeighbourLink, NodeLinks, ProcessFigures, TargetLink,
 };
 use tradewind_model::reports::latency::LatencySource;
-use tradewind_model::reports::traffic::TrafficSummary;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_routing::balance::penalty_reason::PenaltyReason;
 
@@ -35,7 +35,7 @@ pub(super) fn links(
     });
 
     // Visit each target once, starting with the busy rules.
-    let busy = summary.rules.iter().filter_map(|rule| routes.route(&rule.rule));
+    let busy = summary.traffic().filter_map(|(id, _)| routes.route(id));
     let rules = busy.chain(routes.routes().take(MAX_VISITED)).map(|route| &route.payload);
     let used = rules.flat_map(|rule| rule.upstreams.iter().map(move |it| (rule, &it.known)));
     let mut seen = BTreeSet::new();

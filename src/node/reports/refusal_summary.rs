@@ -10,11 +10,12 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::refusal::{
     RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests, StatusClasses,
 };
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::reports::traffic::Requests;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::routes::active::ActiveRoute;
 
-/// The most entries in each list of a `RefusalSummary`. More would not fit into a message anyway.
+/// The most causes, and the most sites, in a summary. More would not fit into a message anyway.
 const LISTED_MAX: usize = 64;
 
 /// Builds the `RefusalSummary` of each traffic summary.
@@ -25,13 +26,11 @@ pub(super) struct RefusalSummarizer {
 
 impl RefusalSummarizer {
     /// Summarises the refusals since the last summary. `busy` holds all rules with requests in that
-    /// time, and `sites` all sites that applied to requests. The refusals of individual rules go to
-    /// `turns`, where they wait for room in a summary.
+    /// time. The refusals of individual rules go to `turns`, where they wait for room in a summary.
     pub(super) fn summarize(
         &mut self,
         metrics: &RequestMetrics,
         busy: &[(Requests, &Arc<ActiveRoute>)],
-        mut sites: Vec<(RuleId, SiteRequests)>,
         turns: &mut Turns,
         now: Moment,
     ) -> RefusalSummary {
@@ -40,7 +39,8 @@ impl RefusalSummarizer {
         for (rule, one) in &refusals {
             let Some(rule) = rule else { continue };
             turns.add_refusals(
-                &RuleRefusals { causes: vec![one.clone()], ..RuleRefusals::new(rule.clone()) },
+                rule,
+                &RuleRefusals { causes: vec![one.clone()], ..RuleRefusals::default() },
                 now,
             );
         }
@@ -49,26 +49,29 @@ impl RefusalSummarizer {
             let limited = route.payload.stats.counters.take_limited_clients();
             if limited.clients() > 0 {
                 turns.add_refusals(
-                    &RuleRefusals { limited, ..RuleRefusals::new(route.id.clone()) },
+                    &route.id,
+                    &RuleRefusals { limited, ..RuleRefusals::default() },
                     now,
                 );
             }
         }
 
-        // Report the totals and the busiest sites.
         let by_status = metrics.by_status();
-        let has_more_sites = sites.len() > LISTED_MAX;
-        sites.sort_by_key(|(_, requests)| Reverse(requests.answered));
-        sites.truncate(LISTED_MAX);
-
         RefusalSummary {
             refused: refusals.iter().map(|(_, one)| one.requests).sum(),
             by_status: by_status.since(std::mem::replace(&mut self.by_status, by_status)),
             causes: by_reason(&refusals),
-            rules: Vec::new(),
-            sites,
-            has_more_sites,
+            has_more_sites: false,
         }
+    }
+}
+
+/// Lists the busiest of the sites that applied to requests.
+pub(super) fn add_sites(mut sites: Vec<(RuleId, SiteRequests)>, summary: &mut TrafficSummary) {
+    summary.refusals.get_or_insert_default().has_more_sites = sites.len() > LISTED_MAX;
+    sites.sort_by_key(|(_, requests)| Reverse(requests.answered));
+    for (id, requests) in sites.into_iter().take(LISTED_MAX) {
+        summary.rule_mut(&id).site = Some(requests);
     }
 }
 

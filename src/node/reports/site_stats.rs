@@ -15,8 +15,8 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
-use tradewind_model::reports::outcome_counts::{ObservedTraffic, Outcomes};
-use tradewind_model::reports::traffic::RolloutFigures;
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
+use tradewind_model::reports::summary::RolloutFigures;
 use tradewind_model::rule::outline::Outline;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{HostPattern, Rule};
@@ -77,7 +77,7 @@ impl SiteStats {
         routes: &Routes,
         staged: &[(RuleId, StagedRuleState)],
         recent: &RecentStats,
-    ) -> Vec<StageStats> {
+    ) -> Vec<RolloutFigures> {
         if self.sites.is_empty() {
             return Vec::new();
         }
@@ -109,10 +109,6 @@ impl SiteStats {
         stats.collect()
     }
 }
-
-/// The stats of a rule or site in a rollout, with its outcomes in this stage and before the
-/// rollout.
-pub(super) type StageStats = (RolloutFigures, [Outcomes; 2]);
 
 /// Active rules by id.
 type Rules<'r> = BTreeMap<&'r RuleId, &'r ActiveRoute>;
@@ -157,7 +153,7 @@ impl StagedSite {
         rules
     }
 
-    fn stats(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentStats) -> StageStats {
+    fn stats(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentStats) -> RolloutFigures {
         let before = *self.before.get_or_insert_with(|| {
             let mut sum = ObservedTraffic::default();
             for rule in rules.keys() {
@@ -176,15 +172,14 @@ impl StagedSite {
             waiting.extend(targets.map(|known| (Arc::as_ptr(known), known.cell.in_flight())));
         }
 
-        let stats = RolloutFigures {
+        RolloutFigures {
             rule: id.clone(),
             version: self.version,
             uses_new: self.uses_new,
-            now: now.figures,
-            before: before.figures,
+            now,
+            before,
             waiting: waiting.values().sum(),
-        };
-        (stats, [now.outcomes, before.outcomes])
+        }
     }
 }
 

@@ -11,9 +11,8 @@ use std::sync::Arc;
 use tradewind_engine::traffic::rule_target::EVIDENCE_TTL;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::fault_locations::ReplicaFault;
-use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED, MAX_LISTED_TARGETS, OutcomeSummary, TargetError,
-};
+use tradewind_model::reports::outcome_counts::{MAX_LISTED, MAX_LISTED_TARGETS, TargetError};
+use tradewind_model::reports::summary::NodeDetails;
 use tradewind_model::reports::traffic::{TargetCondition, TargetTraffic};
 use tradewind_model::rule::target::TargetAddress;
 use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, Upstream, Upstreams};
@@ -209,20 +208,20 @@ impl<'a> TargetReader<'a> {
 }
 
 impl<'a> TargetHealth<'a> {
-    /// Fills in the lists of targets in `outcomes`.
-    pub(super) fn write(&self, outcomes: &mut OutcomeSummary) {
+    /// Fills in the lists of targets in `details`.
+    pub(super) fn write(&self, details: &mut NodeDetails) {
         let checks = self
             .down
             .iter()
             .filter_map(|(address, it)| Some((address.to_string(), it.check_failure()?)));
-        outcomes.failing_checks = checks.take(MAX_LISTED).collect();
-        outcomes.lists_all_checks = outcomes.failing_checks.len() <= FITTING_CHECKS;
+        details.failing_checks = checks.take(MAX_LISTED).collect();
+        details.lists_all_checks = details.failing_checks.len() <= FITTING_CHECKS;
 
         let errors = self.errors.iter().map(|(address, error)| (address.to_string(), *error));
-        outcomes.target_errors = errors.take(MAX_LISTED).collect();
-        outcomes.planned_downtimes =
+        details.target_errors = errors.take(MAX_LISTED).collect();
+        details.planned_downtimes =
             self.planned_downtimes.iter().map(ToString::to_string).collect();
-        outcomes.fallbacks = self.fallbacks.iter().map(ToString::to_string).collect();
+        details.fallbacks = self.fallbacks.iter().map(ToString::to_string).collect();
     }
 
     fn note(&mut self, replicas: &'a [Upstream], now: Moment) {

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
-use tradewind_control::wire::stream::traffic_proto::move_overflow;
 use tradewind_engine::fault_locations::sampler::Sampler;
 use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::RuleId;
@@ -20,11 +19,10 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::budget;
 use tradewind_model::reports::clients::{MAX_CLIENT_TAGS, client_tag};
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TrafficReport,
-};
+use tradewind_model::reports::outcome_counts::{MAX_LISTED, Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
-use tradewind_model::reports::traffic::{Requests, RolloutFigures, RuleTraffic, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, RolloutFigures, RuleSummary, TrafficSummary};
+use tradewind_model::reports::traffic::Requests;
 use tradewind_model::rule::{Action, Balance};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
@@ -41,10 +39,10 @@ use tradewind_proxy::upstream::resolve::AddressPolicy;
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
 use super::recent_stats::RecentStats;
-use super::refusal_summary::RefusalSummarizer;
+use super::refusal_summary::{self, RefusalSummarizer};
 use super::relay_problems::RelayProblems;
 use super::replica_summary::ReplicaSummarizer;
-use super::site_stats::{SiteStats, StageStats};
+use super::site_stats::SiteStats;
 use super::target_summary::{Hidden, TargetReader};
 use super::thread_load::ThreadLoad;
 use super::{cache_summary, forbidden_targets};
@@ -159,66 +157,63 @@ impl Summarizer {
     }
 
     /// Summarises the traffic since the last summary.
-    fn summarize(&mut self) -> TrafficReport {
+    fn summarize(&mut self) -> TrafficSummary {
         // Take the counts since the last summary.
         let now = self.node.clock.now();
         let routes = self.node.routes.load_full();
         let relay_problems = self.relay_problems.update(&routes, now);
-        let mut outcomes = OutcomeSummary::default();
+        let mut details = NodeDetails::default();
         let IntervalCounters { latencies, busy, sites } =
-            self.take_counters(&routes, &mut outcomes, now);
-        let refusals =
-            self.refusals.summarize(&self.node.requests, &busy, sites, &mut self.turns, now);
+            self.take_counters(&routes, &mut details, now);
+        let refusals = self.refusals.summarize(&self.node.requests, &busy, &mut self.turns, now);
+
+        // Add the details that help to diagnose problems.
+        details.lacks_cpu = !busy.is_empty() && self.load.is_saturated(now);
+        details.cut_off_relays = self.relay_problems.cut_off_relays(now);
+        details.forbidden_targets =
+            forbidden_targets::find(&routes, &self.node.targets, &self.node.region);
+        details.tunnels = self.node.requests.tunnels.take();
+        details.connections = self.certificates.connections(&self.node.requests, &routes);
 
         // Fill in the totals and the problems of the whole node.
         let made = self.node.clock.wall();
+        let expiring = self.certificates.expiring(now, made);
+        details.imminent_expiries = self.certificates.imminent_expiries();
         let mut summary = TrafficSummary {
             window: now.since(std::mem::replace(&mut self.last, now)),
-            total: outcomes.total.answered(),
+            total: details.total.answered(),
             latencies,
             rules: Vec::new(),
             distances: self.distances(),
             rollouts: Vec::new(),
-            takes_rollouts: true,
             made,
-            expiring: self.certificates.expiring(now, made),
+            expiring,
             refused: self.node.limiter.refused(),
             refusals: Some(refusals),
             auth_problems: self.node.auth_sources.problems(&routes, now),
             relay_problems,
             not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),
             file_certificates: Some(self.certificates.files()),
-            cache: cache_summary::summarize(&busy, self.node.cache_store.statistics()),
+            cache: None,
+            details: Some(details),
         };
 
-        // Add as many rules as the orchestrator allows, and then the rollouts.
+        // Add as many rules as the orchestrator allows, and then the parts that take no turns.
         let allowed = self.node.view.load().summary_budget;
-        self.turns.needs_rules = allowed.needs_rules;
-        self.turns.fill(allowed.rules.min(budget::MAX_RULES), &mut summary, &mut outcomes, now);
-
-        for (stats, of_stage) in self.rollouts(&routes, &mut summary.rules) {
-            outcomes.rollouts.push((stats.rule.clone(), of_stage));
-            summary.rollouts.push(stats);
+        self.turns.fill(allowed.rules.min(budget::MAX_RULES), &mut summary, now);
+        summary.rollouts = self.rollouts(&routes, &mut summary.rules);
+        refusal_summary::add_sites(sites, &mut summary);
+        cache_summary::add_stats(&busy, self.node.cache_store.statistics(), &mut summary);
+        cache_summary::add_cookies(&busy, &mut summary);
+        for (rule, reason) in self.node.requests.take_auth_failures().into_iter().take(MAX_LISTED) {
+            summary.rule_mut(&rule).auth_failure = Some(reason);
         }
-
-        // Add the details that help to diagnose problems.
-        outcomes.lacks_cpu = !busy.is_empty() && self.load.is_saturated(now);
-        outcomes.cut_off_relays = self.relay_problems.cut_off_relays(now);
-        outcomes.cookies = cache_summary::cookies(&busy);
-        self.add_samples(&routes, &mut outcomes, now);
-        outcomes.forbidden_targets =
-            forbidden_targets::find(&routes, &self.node.targets, &self.node.region);
-        outcomes.imminent_expiries = self.certificates.imminent_expiries();
-        outcomes.tunnels = self.node.requests.tunnels.take();
-        outcomes.auth_failures = self.node.requests.take_auth_failures();
-        outcomes.connections = self.certificates.connections(&self.node.requests, &routes);
-
-        move_overflow(&mut summary, &mut outcomes);
-        TrafficReport { summary, outcomes: Some(outcomes) }
+        self.add_samples(&routes, &mut summary, now);
+        summary
     }
 
     /// Adds what the sampled requests show: where requests go wrong, and who the clients are.
-    fn add_samples(&mut self, routes: &Routes, outcomes: &mut OutcomeSummary, now: Moment) {
+    fn add_samples(&mut self, routes: &Routes, summary: &mut TrafficSummary, now: Moment) {
         let mut clients = BTreeSet::from_iter(self.node.requests.tunnel_clients.lowest());
         let take_samples = |id: &RuleId, wanted| {
             let route = routes.route(id)?;
@@ -232,19 +227,20 @@ impl Summarizer {
             Some(samples)
         };
 
-        outcomes.places = self.places.summarize(&outcomes.rules, take_samples, now);
-        outcomes.clients = clients.into_iter().take(MAX_CLIENT_TAGS).collect();
+        self.places.summarize(summary, take_samples, now);
+        summary.details.get_or_insert_default().clients =
+            clients.into_iter().take(MAX_CLIENT_TAGS).collect();
     }
 
     /// Takes each rule's new counts, and queues them in `turns` until a summary has room. Writes
-    /// the totals and the health of the targets to `outcomes`.
+    /// the totals and the health of the targets to `details`.
     fn take_counters<'r>(
         &mut self,
         routes: &'r Routes,
-        outcomes: &mut OutcomeSummary,
+        details: &mut NodeDetails,
         now: Moment,
     ) -> IntervalCounters<'r> {
-        outcomes.total = self.node.requests.unrouted.take_outcomes();
+        details.total = self.node.requests.unrouted.take_outcomes();
         let mut counted = IntervalCounters {
             latencies: Latencies::default(),
             busy: Vec::new(),
@@ -261,9 +257,9 @@ impl Summarizer {
                     .extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
             }
 
-            outcomes.roles.extend(role_of_rule(route));
+            details.roles.extend(role_of_rule(route));
             if route.payload.upstreams.needs_zone() && route.rule.balance == Balance::Latency {
-                outcomes.rule_needing_zone.get_or_insert_with(|| route.id.clone());
+                details.rule_needing_zone.get_or_insert_with(|| route.id.clone());
             }
 
             // Skip a rule that has neither traffic nor targets to report.
@@ -277,7 +273,7 @@ impl Summarizer {
             }
 
             // Add the rule to the totals, and queue its own stats.
-            outcomes.total.add(&new);
+            details.total.add(&new);
             // Requests that an internal rule has served count as good here, and their symptoms are
             // reported under that rule.
             new.requests += delegated;
@@ -290,6 +286,7 @@ impl Summarizer {
                 if new[Symptom::Failed] > 0 { counters.take_failed_with() } else { 0 };
             let outcomes = rule_outcomes(route, new, ended);
             self.turns.add(
+                &route.id,
                 RuleUpdate { outcomes, version: route.payload.version, failed_with, targets },
                 now,
             );
@@ -297,19 +294,19 @@ impl Summarizer {
 
         // Report the health of targets, which the reader has gathered across all rules.
         let health = reader.health;
-        health.write(outcomes);
-        outcomes.lists_all_checks &= !routes.is_empty();
-        outcomes.replicas = self.replicas.summarize(health.replicas);
+        health.write(details);
+        details.lists_all_checks &= !routes.is_empty();
+        details.replicas = self.replicas.summarize(health.replicas);
         self.hidden = health.hidden;
 
         // List the worst roles first, because a summary may not have room for all.
-        outcomes.roles.sort_by_key(|role| std::cmp::Reverse(role.state));
+        details.roles.sort_by_key(|role| std::cmp::Reverse(role.state));
         counted
     }
 
     /// Returns the stats of all rules in a rollout, those with requests first. The order rotates
     /// with each call, because a summary may not have room for all of them.
-    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<StageStats> {
+    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleSummary]) -> Vec<RolloutFigures> {
         let staged = self.node.activator.staged();
         if let Some(ledger) = &self.node.view.load().status.rule_set.ledger {
             self.sites.follow(ledger);
@@ -324,21 +321,23 @@ impl Summarizer {
         }
 
         for rule in rules {
-            let held = staged.binary_search_by(|(id, _)| id.cmp(&rule.rule));
-            if held.is_ok_and(|at| staged[at].1.uses_new) {
+            let held = staged.binary_search_by(|(id, _)| id.cmp(&rule.id));
+            if let Some(traffic) = &mut rule.traffic
+                && held.is_ok_and(|at| staged[at].1.uses_new)
+            {
                 // Omit the version, or the receiver would look up the new version's target indexes
                 // in the old version.
-                rule.version = None;
+                traffic.version = None;
             }
         }
 
         let stats =
             staged.iter().filter_map(|(rule, staged)| self.stage_stats(routes, rule, staged));
 
-        let mut stats: Vec<StageStats> = stats.chain(of_sites).collect();
+        let mut stats: Vec<RolloutFigures> = stats.chain(of_sites).collect();
         self.turn = (self.turn + ROLLOUTS_PER_TURN) % stats.len().max(1);
         stats.rotate_left(self.turn);
-        stats.sort_by_key(|(one, [now, _])| now.requests == 0 && one.waiting == 0);
+        stats.sort_by_key(|one| one.now.outcomes.requests == 0 && one.waiting == 0);
         stats
     }
 
@@ -349,7 +348,7 @@ impl Summarizer {
         routes: &Routes,
         rule: &RuleId,
         staged: &StagedRuleState,
-    ) -> Option<StageStats> {
+    ) -> Option<RolloutFigures> {
         let route = routes.route(rule)?;
         if self.sites.contains(rule) {
             return None;
@@ -364,11 +363,11 @@ impl Summarizer {
             rule: rule.clone(),
             version: staged.version,
             uses_new: staged.uses_new,
-            now: now.figures,
-            before: before.figures,
+            now,
+            before,
             waiting,
         };
-        (*version == Some(staged.version)).then_some((stats, [now.outcomes, before.outcomes]))
+        (*version == Some(staged.version)).then_some(stats)
     }
 
     /// The shortest round trip to a neighbour in each other region.
@@ -389,12 +388,8 @@ impl Summarizer {
 /// Combines a rule's new outcomes with its events and rejections.
 fn rule_outcomes(route: &ActiveRoute, outcomes: Outcomes, ended: u64) -> RuleOutcomes {
     let counters = &route.payload.stats.counters;
-    let mut rule = RuleOutcomes {
-        outcomes,
-        ended,
-        events: counters.take_events(),
-        ..RuleOutcomes::new(route.id.clone())
-    };
+    let mut rule =
+        RuleOutcomes { outcomes, ended, events: counters.take_events(), ..RuleOutcomes::default() };
     if outcomes[Symptom::Rejected] == 0 {
         return rule;
     }

@@ -20,7 +20,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::SignedSummary;
 use tradewind_model::reports::budget::SummaryBudget;
-use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_platform::telemetry::clock::Clock;
@@ -127,9 +127,9 @@ impl FleetState {
     }
 
     /// Records a traffic summary that a node has streamed to this or another orchestrator.
-    pub(crate) fn take_summary(&self, node: &NodeId, region: &str, report: TrafficReport) {
+    pub(crate) fn take_summary(&self, node: &NodeId, region: &str, report: TrafficSummary) {
         let now = self.clock.now();
-        let made = report.summary.made;
+        let made = report.made;
         if made.0 > 0 {
             self.clocks().heard(node.as_str(), made, self.clock.wall(), now);
         }

@@ -11,11 +11,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::rule_lists::RuleLists;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::ports::NamedPort;
 
 /// The capacity of the queue, in places. A small summary takes one place, and is dropped if the
@@ -49,7 +48,7 @@ struct QueuedSummary {
     node: NodeId,
     region: String,
     ports: Vec<NamedPort>,
-    report: TrafficReport,
+    report: TrafficSummary,
     at: Moment,
     /// The total number of dropped summaries at the time when this summary arrived.
     dropped_before: u64,
@@ -72,7 +71,7 @@ impl TrafficIntake {
         node: &NodeId,
         region: &str,
         ports: Vec<NamedPort>,
-        report: TrafficReport,
+        report: TrafficSummary,
         at: Moment,
     ) {
         if self.state.queued.load(Relaxed) >= MAX_QUEUED {
@@ -134,9 +133,7 @@ impl Update {
     /// The number of places that this update takes in the queue.
     fn places(&self) -> usize {
         let Update::Summary(arrival) = self else { return 1 };
-        let TrafficReport { summary, outcomes } = &arrival.report;
-        let lists = RuleLists { summary, outcomes: outcomes.as_ref() };
-        1 + lists.traffic().count() / RULES_PER_PLACE
+        1 + arrival.report.traffic().count() / RULES_PER_PLACE
     }
 }
 
@@ -175,8 +172,7 @@ impl State {
 
     fn add(&self, arrival: &QueuedSummary, traffic: &mut FleetTraffic) {
         let QueuedSummary { node, region, ports, report, at, .. } = arrival;
-        let add =
-            || traffic.add_summary(node, region, &report.summary, report.outcomes.as_ref(), *at);
+        let add = || traffic.add_summary(node, region, report, *at);
         // Catch a panic, so that one summary cannot end the telemetry of all nodes. The panic hook
         // has already printed it.
         drop(catch_unwind(AssertUnwindSafe(add)));
@@ -193,13 +189,12 @@ mod tests {
     use tradewind_engine::problems::lost_visitors::lost_visitors;
     use tradewind_engine::traffic::overview::{Overview, Rules};
     use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
-    use tradewind_model::reports::traffic::{Requests, TrafficSummary};
+    use tradewind_model::reports::traffic::Requests;
     use tradewind_model::samples::{id, s};
 
     use super::*;
 
-    fn add(intake: &TrafficIntake, node: &str, summary: TrafficSummary, second: u64) {
-        let report = TrafficReport { summary, outcomes: None };
+    fn add(intake: &TrafficIntake, node: &str, report: TrafficSummary, second: u64) {
         intake.add(&NodeId::parse(node).unwrap(), node, Vec::new(), report, s(second));
     }
 

@@ -9,8 +9,9 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::TrafficReport;
-use tradewind_model::reports::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use tradewind_model::reports::outcome_counts::ObservedTraffic;
+use tradewind_model::reports::summary::{RolloutFigures, TrafficSummary};
+use tradewind_model::reports::traffic::{Figures, Requests};
 use tradewind_model::rule::rollout::Rollout;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
@@ -54,15 +55,14 @@ impl Node {
             rule: RuleId::parse(id).unwrap(),
             version,
             uses_new: rollout.includes(&self.id, "eu"),
-            now: stats(answered, failed),
-            before: stats(5_000, 5),
+            now: ObservedTraffic { figures: stats(answered, failed), ..Default::default() },
+            before: ObservedTraffic { figures: stats(5_000, 5), ..Default::default() },
             waiting: 0,
         });
         let total = Requests { answered: 100, failed: 0 };
         let rollouts = rollouts.into_iter().collect();
-        let summary =
-            TrafficSummary { total, rollouts, takes_rollouts: true, ..Default::default() };
-        self.say(&FromNode::Traffic(Box::new(TrafficReport { summary, outcomes: None }))).await;
+        let summary = TrafficSummary { total, rollouts, ..Default::default() };
+        self.say(&FromNode::Traffic(Box::new(summary))).await;
     }
 }
 

@@ -13,11 +13,12 @@ use tradewind_model::reports::clients::{ClientSet, MAX_CLIENT_TAGS, client_tag};
 use tradewind_model::reports::connections::Connections;
 use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
-use tradewind_model::reports::traffic::{Attempts, TargetCondition, TargetTraffic, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
+use tradewind_model::reports::traffic::{Attempts, TargetCondition, TargetTraffic};
 use tradewind_model::rule::target::TargetAddress;
 
 pub(super) const PODS: usize = 4;
@@ -69,21 +70,21 @@ impl Node {
         services: &[Service],
         budget: SummaryBudget,
         now: Moment,
-    ) -> (TrafficSummary, OutcomeSummary) {
+    ) -> TrafficSummary {
         let shed = take(&mut self.shed);
         let malformed = take(&mut self.malformed);
         let own = [(RefusalCause::Overload, shed), (RefusalCause::BadRequest, malformed)];
         let own = own.map(|(cause, count)| refusals(cause, None, count, ClientSet::default()));
-        let mut outcomes = OutcomeSummary {
+        let mut details = NodeDetails {
             total: Outcomes::from_counts(&[shed + malformed, shed, 0, malformed]),
             connections: take(&mut self.connections),
-            ..OutcomeSummary::default()
+            ..NodeDetails::default()
         };
 
         for (rule, counted) in take(&mut self.counted) {
             let service = &services[rule];
-            outcomes.total.add(&counted.outcomes);
-            self.turns.add(counted.update(service), now);
+            details.total.add(&counted.outcomes);
+            self.turns.add(&service.id, counted.update(service), now);
             let causes = refusals(
                 RefusalCause::Access,
                 Some(service.id.clone()),
@@ -92,7 +93,8 @@ impl Node {
             );
             if !causes.is_empty() {
                 self.turns.add_refusals(
-                    &RuleRefusals { causes, ..RuleRefusals::new(service.id.clone()) },
+                    &service.id,
+                    &RuleRefusals { causes, ..RuleRefusals::default() },
                     now,
                 );
             }
@@ -100,11 +102,12 @@ impl Node {
 
         let mut summary = TrafficSummary {
             window: budget.interval,
-            total: outcomes.total.answered(),
+            total: details.total.answered(),
             refusals: Some(RefusalSummary { causes: own.concat(), ..RefusalSummary::default() }),
+            details: Some(details),
             ..TrafficSummary::default()
         };
-        self.turns.fill(budget.rules, &mut summary, &mut outcomes, now);
+        self.turns.fill(budget.rules, &mut summary, now);
         let mut clients = BTreeSet::new();
         let take_samples = |id: &RuleId, wanted| {
             let (_, all) =
@@ -114,9 +117,10 @@ impl Node {
             );
             Some(all)
         };
-        outcomes.places = self.sampler.summarize(&outcomes.rules, take_samples, now);
-        outcomes.clients = clients.into_iter().take(MAX_CLIENT_TAGS).collect();
-        (summary, outcomes)
+        self.sampler.summarize(&mut summary, take_samples, now);
+        summary.details.get_or_insert_default().clients =
+            clients.into_iter().take(MAX_CLIENT_TAGS).collect();
+        summary
     }
 }
 
@@ -137,7 +141,7 @@ impl Counted {
                 ended: self.outcomes.requests + self.finished - self.begun,
                 rejected_with: 404,
                 rejected_at: (0..).zip(self.rejected).collect(),
-                ..RuleOutcomes::new(service.id.clone())
+                ..RuleOutcomes::default()
             },
             version: Some(Version::FIRST),
             failed_with: 500,

@@ -37,7 +37,7 @@ pub fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
             .map(|part| Kind::Ledger(proto::LedgerAnswer { part: Some(part) }))
             .collect(),
         FromNode::Goodbye => vec![Kind::Goodbye(proto::Goodbye {})],
-        FromNode::Traffic(report) => vec![Kind::Traffic(traffic_proto::report_message(report))],
+        FromNode::Traffic(report) => vec![Kind::Traffic(traffic_proto::message(report))],
         FromNode::Usage(reports) => vec![Kind::Usage(reports.to_wire())],
         FromNode::Purges(update) => vec![Kind::Purges(update.to_wire())],
     };
@@ -183,7 +183,7 @@ impl NodeReader {
             }
             Some(Kind::Goodbye(_)) => FromNode::Goodbye,
             Some(Kind::Traffic(summary)) => {
-                FromNode::Traffic(Box::new(traffic_proto::read_report(summary)?))
+                FromNode::Traffic(Box::new(traffic_proto::read(summary)?))
             }
             Some(Kind::Usage(reports)) => FromNode::Usage(Field::from_wire(reports, "usage")?),
             Some(Kind::Purges(update)) => FromNode::Purges(Field::from_wire(update, "purges")?),

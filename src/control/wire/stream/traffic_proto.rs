@@ -6,35 +6,34 @@
 //! 2. Rollouts, up to three quarters of the space.
 //! 3. Certificate files, refusals and the cache.
 //! 4. Rules, in the order of their importance.
+//!
+//! The field `outcomes` has room of its own, and takes the rules and refusals that are left over.
+
+mod rule_lists;
 
 use std::mem::take;
 
 use prost::Message;
 use tradewind_model::protocol::report_details::MAX_SUMMARY_BYTES;
-use tradewind_model::reports::outcome_counts::{MAX_LISTED, OutcomeSummary, TrafficReport};
-use tradewind_model::reports::traffic::TrafficSummary;
-use tradewind_proto::convert::Field;
+use tradewind_model::reports::outcome_counts::MAX_LISTED;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{codecs, field, v1 as proto};
-use tradewind_rules::filters::client_name;
 
-/// Converts a traffic report to the message for an orchestrator.
-pub(crate) fn report_message(report: &TrafficReport) -> proto::TrafficSummary {
-    proto::TrafficSummary { outcomes: report.outcomes.to_wire(), ..message(&report.summary) }
-}
-
-/// Converts a summary to a message of at most `SUMMARY_BYTES`, leaving out the entries that do not
-/// fit.
+/// Converts a summary to a message of at most `SUMMARY_BYTES` besides its `outcomes`, leaving out the
+/// entries that do not fit.
 pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     // Take out the lists, and then put back as much of each as fits.
-    let mut message: proto::TrafficSummary = summary.to_wire();
+    let mut message = rule_lists::split(summary);
+    let outcomes = message.outcomes.take();
     let auth_problems = take(&mut message.auth_problems);
     let relay_problems = take(&mut message.relay_problems);
     let rollouts = take(&mut message.rollouts);
     let files = message.file_certificates.take();
-    let refusals = message.refusals.take();
+    let mut refusals = message.refusals.take();
+    let mut of_rules = refusals.as_mut().map(|it| take(&mut it.rules)).unwrap_or_default();
     let cache = message.cache.take();
-    let rules = take(&mut message.rules);
+    let mut rules = take(&mut message.rules);
 
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
     message.auth_problems = fitting_problems(auth_problems, &mut left);
@@ -51,15 +50,22 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     }
 
     message.file_certificates = files.and_then(|files| fitting_files(files, &mut left));
-    message.refusals = refusals.and_then(|refusals| fitting_refusals(refusals, &mut left));
+    message.refusals = refusals.and_then(|it| fitting_refusals(it, &mut of_rules, &mut left));
     message.cache = cache.and_then(|cache| fitting_cache(cache, &mut left));
 
     // Fill the rest with rules.
-    for rule in rules {
-        let Some(rest) = left.checked_sub(rule.encoded_len() + ENTRY_BYTES) else { break };
-        left = rest;
-        message.rules.push(rule);
-    }
+    let fitting = rules.iter().map_while(|rule| {
+        left = left.checked_sub(rule.encoded_len() + ENTRY_BYTES)?;
+        Some(())
+    });
+    let count = fitting.count();
+    message.rules.extend(rules.drain(..count));
+
+    message.outcomes = outcomes.map(|outcomes| proto::OutcomeSummary {
+        more_rules: codecs::fitting(rules.into_iter(), MORE_RULES_BYTES),
+        more_refusals: codecs::fitting(of_rules.into_iter(), MORE_REFUSALS_BYTES),
+        ..outcomes
+    });
     message
 }
 
@@ -78,12 +84,19 @@ fn fitting_problems<M: Message>(problems: Vec<M>, left: &mut usize) -> Vec<M> {
     fitting
 }
 
-/// Fits the refusals into the summary, and subtracts their size from `left`. If they would leave
-/// less than a quarter of the summary free, only their totals and first rule are kept.
+/// Fits the refusals into the summary with the first entries of `of_rules`, which it removes, and
+/// subtracts their size from `left`. If they would leave less than a quarter of the summary free, only
+/// their totals and first rule are kept.
 fn fitting_refusals(
     mut refusals: proto::RefusalSummary,
+    of_rules: &mut Vec<proto::RuleRefusals>,
     left: &mut usize,
 ) -> Option<proto::RefusalSummary> {
+    let all_sites = refusals.sites.len();
+    refusals.sites = codecs::fitting(refusals.sites.into_iter(), SITES_BYTES);
+    refusals.more_sites |= refusals.sites.len() < all_sites;
+    refusals.rules = codecs::fitting(of_rules.iter().cloned(), REFUSED_RULES_BYTES);
+
     if refusals.encoded_len() + SUMMARY_BYTES / 4 > *left {
         refusals.more_sites |= !refusals.sites.is_empty();
         refusals.sites.clear();
@@ -91,6 +104,7 @@ fn fitting_refusals(
         refusals.rules.truncate(1);
     }
     *left = left.checked_sub(refusals.encoded_len() + ENTRY_BYTES)?;
+    of_rules.drain(..refusals.rules.len());
     Some(refusals)
 }
 
@@ -121,28 +135,22 @@ fn fitting_cache(mut cache: proto::CacheSummary, left: &mut usize) -> Option<pro
     Some(cache)
 }
 
-/// Encodes a report for a neighbour, in at most `SUMMARY_BYTES`. That includes `outcomes`, because
-/// earlier releases apply the limit to the whole message.
-pub fn encode(report: &TrafficReport) -> Vec<u8> {
-    encode_within(report, SUMMARY_BYTES)
+/// Encodes a summary for a neighbour's dashboard, in at most `SUMMARY_BYTES` including `outcomes`.
+pub fn encode(summary: &TrafficSummary) -> Vec<u8> {
+    encode_within(summary, SUMMARY_BYTES)
 }
 
-/// Encodes a report, dropping outcomes and rules until it fits into `limit` bytes. Falls back to
-/// the summary alone.
-pub fn encode_within(report: &TrafficReport, limit: usize) -> Vec<u8> {
-    let plain = message(&report.summary);
-    let mut whole = proto::TrafficSummary { outcomes: report.outcomes.to_wire(), ..plain.clone() };
+/// Encodes a summary, dropping outcomes and rules until it fits into `limit` bytes. Falls back to a
+/// message without `outcomes`.
+pub fn encode_within(summary: &TrafficSummary, limit: usize) -> Vec<u8> {
+    let mut whole = message(summary);
+    let rules = whole.rules.clone();
 
     while whole.encoded_len() > limit {
         let has_shortened = whole.outcomes.as_mut().is_some_and(shorten);
-        if has_shortened {
-            continue;
+        if !has_shortened && whole.rules.pop().is_none() {
+            return proto::TrafficSummary { rules, outcomes: None, ..whole }.encode_to_vec();
         }
-
-        if whole.rules.is_empty() {
-            return plain.encode_to_vec();
-        }
-        whole.rules.pop();
     }
     whole.encode_to_vec()
 }
@@ -158,41 +166,16 @@ fn shorten(outcomes: &mut proto::OutcomeSummary) -> bool {
     outcomes.encoded_len() < before
 }
 
-/// Moves the rules that do not fit into the summary's message to `outcomes`.
-pub fn move_overflow(summary: &mut TrafficSummary, outcomes: &mut OutcomeSummary) {
-    let fitting = message(summary);
-    outcomes.more_rules = summary.rules.split_off(fitting.rules.len());
-    if let Some(refusals) = &mut summary.refusals {
-        outcomes.more_refusals =
-            refusals.rules.split_off(fitting.refusals.map_or(0, |it| it.rules.len()));
-    }
-}
-
-pub fn decode(bytes: &[u8]) -> Result<TrafficReport, WireError> {
+pub fn decode(bytes: &[u8]) -> Result<TrafficSummary, WireError> {
     field::at_most(bytes.len(), MAX_SUMMARY_BYTES, "traffic")?;
-    let message =
-        proto::TrafficSummary::decode(bytes).map_err(|_| WireError::Undecodable("traffic"))?;
-    read_report(&message)
+    read(&proto::TrafficSummary::decode(bytes).map_err(|_| WireError::Undecodable("traffic"))?)
 }
 
-/// Validates the message of a traffic report.
-pub(crate) fn read_report(message: &proto::TrafficSummary) -> Result<TrafficReport, WireError> {
-    let outcomes = Field::from_wire(&message.outcomes, "outcomes")?;
-    Ok(TrafficReport { summary: read(message)?, outcomes })
-}
-
-/// Validates a summary, and redacts the client names that the sender has not redacted.
+/// Validates the message of a summary.
 pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, WireError> {
     let outcomes = message.outcomes.as_ref().map_or(0, |it| it.encoded_len() + 2 * ENTRY_BYTES);
     field::at_most(message.encoded_len(), SUMMARY_BYTES + outcomes, "traffic")?;
-
-    let mut summary = TrafficSummary::from_wire(message, "traffic")?;
-    for (refused, sent) in summary.refused.iter_mut().zip(&message.refused) {
-        if !sent.redacted {
-            refused.client = client_name::redact(&refused.client);
-        }
-    }
-    Ok(summary)
+    rule_lists::join(message)
 }
 
 /// The maximum size of an encoded summary.
@@ -203,6 +186,12 @@ const ENTRY_BYTES: usize = 4;
 const FILES_BYTES: usize = 256;
 /// The overhead of the `FileCertificates` message: its tag, its length and the field `partial`.
 const FILES_OVERHEAD_BYTES: usize = 6;
+/// The space for the refusals of individual rules, and that for sites.
+const REFUSED_RULES_BYTES: usize = 440;
+const SITES_BYTES: usize = 200;
+/// The space in `outcomes` for the rules and refusals that are left over.
+const MORE_RULES_BYTES: usize = 48 << 10;
+const MORE_REFUSALS_BYTES: usize = 16 << 10;
 /// The space for the cache stats of individual rules. The first rule is sent even if it needs more.
 const CACHED_RULES_BYTES: usize = 320;
 

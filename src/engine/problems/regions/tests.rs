@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{
-    OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
-};
+use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom, TargetError};
 use tradewind_model::reports::rule_counts::RuleCounter;
+use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
 use tradewind_model::reports::traffic::{
-    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 use tradewind_model::rule::Action;
 use tradewind_model::rule::outline::Outline;
-use tradewind_model::samples::{forwarding, hello, id, s};
+use tradewind_model::samples::{forwarding, hello, id, s, with_details};
 
 use crate::fleet::followers::Followers;
 use crate::fleet::problem::Finding;
@@ -61,35 +60,31 @@ impl Fleet {
         let succeeded = targets.iter().map(|it| it.attempts.succeeded).sum();
         let failed = 10_u64.saturating_sub(succeeded);
         let requests = Requests { answered: 10, failed };
-        let mut outcomes = OutcomeSummary::default();
+        let mut details = NodeDetails::default();
         let mut summary =
             TrafficSummary { window: Duration::from_secs(1), ..TrafficSummary::default() };
         for (id, (version, rule)) in &self.rules {
             let (version, targets) = (Some(*version), targets.to_vec());
             if targets[0].attempts.unconnected > 0 {
-                outcomes
+                details
                     .target_errors
                     .push((rule.targets()[0].address.to_string(), TargetError::Refused));
             }
-            summary.rules.push(RuleTraffic {
-                rule: id.clone(),
-                version,
-                requests,
-                failed_with: 502,
-                targets,
-            });
+            summary.rule_mut(id).traffic =
+                Some(RuleTraffic { version, requests, failed_with: 502, targets });
 
             let mut of_rule = RuleOutcomes {
                 outcomes: Outcomes::from(requests),
                 ended: 10,
-                ..RuleOutcomes::new(id.clone())
+                ..RuleOutcomes::default()
             };
             edit(&mut of_rule);
-            outcomes.rules.push(of_rule);
+            summary.rule_mut(id).outcomes = Some(of_rule);
         }
+        summary.details = Some(details);
 
         for _ in 0..seconds {
-            self.traffic.add_summary(&node("fra1"), "fra", &summary, Some(&outcomes), s(self.now));
+            self.traffic.add_summary(&node("fra1"), "fra", &summary, s(self.now));
             self.now += 1;
         }
     }
@@ -266,12 +261,16 @@ fn shutdown_is_reported_if_open_connections_do_not_reappear() {
         let mut traffic = FleetTraffic::default();
         let summary =
             TrafficSummary { window: Duration::from_secs(1), ..TrafficSummary::default() };
-        let with =
-            |tags: &[u32]| OutcomeSummary { clients: tags.to_vec(), ..OutcomeSummary::default() };
+        let with = |tags: &[u32]| NodeDetails { clients: tags.to_vec(), ..NodeDetails::default() };
         for second in 0..ONSET + 25 {
             let lists = [("a", &[1, 2, 3][..]), ("b", before)];
             for (name, tags) in if second < ONSET { lists.to_vec() } else { vec![("b", after)] } {
-                traffic.add_summary(&node(name), "", &summary, Some(&with(tags)), s(second));
+                traffic.add_summary(
+                    &node(name),
+                    "",
+                    &with_details(&summary, &with(tags)),
+                    s(second),
+                );
             }
         }
         stranded_by_shutdown(&traffic, &node("a"), s(ONSET), s(ONSET + 25)).is_some()
@@ -285,9 +284,14 @@ fn shutdown_is_reported_if_open_connections_do_not_reappear() {
 #[test]
 fn short_drain_of_a_shutdown_does_not_count_as_a_drain() {
     let mut traffic = FleetTraffic::default();
-    let outcomes = OutcomeSummary { clients: vec![1, 2, 3], ..OutcomeSummary::default() };
+    let details = NodeDetails { clients: vec![1, 2, 3], ..NodeDetails::default() };
     for second in 0..ONSET {
-        traffic.add_summary(&node("a"), "", &TrafficSummary::default(), Some(&outcomes), s(second));
+        traffic.add_summary(
+            &node("a"),
+            "",
+            &with_details(&TrafficSummary::default(), &details),
+            s(second),
+        );
     }
 
     let mut followers = Followers::default();

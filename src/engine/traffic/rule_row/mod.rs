@@ -5,12 +5,13 @@ mod stalled_fetches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tradewind_model::ids::{NodeId, Version};
+use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
+use tradewind_model::reports::summary::RuleSummary;
 use tradewind_model::reports::traffic::{Requests, RuleTraffic, TargetCondition, TargetTraffic};
 
 use self::stalled_fetches::StalledFetches;
@@ -18,7 +19,6 @@ use super::arrival::{ReceivedSummary, RegionIndex};
 use super::cache_stats::RuleCacheSums;
 use super::cookie_stats::CookieSums;
 use super::flows::{FlowCounts, Flows};
-use super::rule_lists::RuleReport;
 use super::rule_target::{RuleTarget, TargetPlace};
 use super::rule_watch::RuleWatch;
 use super::window::{Recent, SlidingWindow, recent_seconds, step};
@@ -89,37 +89,39 @@ pub struct RuleSums {
 }
 
 impl RuleRow {
-    pub(super) fn add(&mut self, report: &RuleReport<'_>, arrival: &ReceivedSummary<'_>) {
+    pub(super) fn add(&mut self, report: &RuleSummary, arrival: &ReceivedSummary<'_>) {
         let second = arrival.second;
         self.heard = second;
 
-        for outcomes in &report.outcomes {
+        if let Some(outcomes) = &report.outcomes {
             self.add_outcomes(outcomes, arrival);
         }
-        for traffic in &report.traffic {
+        if let Some(traffic) = &report.traffic {
             self.add_traffic(traffic, arrival);
-            self.add_targets(traffic, report.outcomes.first().copied(), arrival);
+            self.add_targets(&report.id, traffic, report.outcomes.as_ref(), arrival);
         }
-        if let Some(places) = report.places
+        if let Some(locations) = &report.fault_locations
             && let Some(watch) = &mut self.watch
         {
-            watch.locator.record_locations(arrival.node, places, second);
+            watch.locator.record_locations(arrival.node, locations, second);
         }
 
-        // Skip nodes whose release reports no refusals, because all their requests would look
-        // served.
+        // If the refusals did not fit into the message, all requests would look served.
         if arrival.summary.refusals.is_some() {
             self.add_refusals(report, arrival);
         }
         if let Some(requests) = report.site {
-            self.site.at(second).add(*requests);
+            self.site.at(second).add(requests);
         }
 
-        if let Some(cache) = report.cache {
+        if let Some(cache) = &report.cache {
             self.cache.at(second).count(cache);
         }
-        if arrival.outcomes.is_some() && (report.cache.is_some() || report.cookies.is_some()) {
-            self.cookies.at(step(arrival.now)).count(report.cache, report.cookies);
+        if arrival.summary.details.is_some() && (report.cache.is_some() || report.cookies.is_some())
+        {
+            self.cookies
+                .at(step(arrival.now))
+                .count(report.cache.as_ref(), report.cookies.as_ref());
         }
     }
 
@@ -194,9 +196,8 @@ impl RuleRow {
         ended[Symptom::Rejected] =
             ended[Symptom::Rejected].saturating_sub(new.events[RuleCounter::AuthDenials]);
 
-        let unknown = arrival.outcomes.map_or(&[][..], |it| it.unknown_symptoms);
         let watch = self.watch_mut(arrival.second);
-        watch.count(arrival.second, (arrival.node, arrival.region_name), &ended, unknown);
+        watch.count(arrival.second, (arrival.node, arrival.region_name), &ended, &[]);
         if ended[Symptom::Rejected] > 0 {
             watch.rejected_with = new.rejected_with;
         }
@@ -232,13 +233,13 @@ impl RuleRow {
             second.flows.add(key, target.attempts, &target.latencies);
         }
 
-        if arrival.outcomes.is_none() {
+        if arrival.summary.details.is_none() {
             let origin = (arrival.node, arrival.region_name);
             self.watch_mut(arrival.second).count(
                 arrival.second,
                 origin,
                 &new.requests.into(),
-                Symptom::beyond(1),
+                &Symptom::ALL[1..],
             );
         }
 
@@ -253,6 +254,7 @@ impl RuleRow {
 
     fn add_targets(
         &mut self,
+        id: &RuleId,
         rule: &RuleTraffic,
         outcomes: Option<&RuleOutcomes>,
         arrival: &ReceivedSummary<'_>,
@@ -262,7 +264,7 @@ impl RuleRow {
         }
 
         for new in &rule.targets {
-            let Some(target) = self.target_mut(rule, new, arrival.now) else { continue };
+            let Some(target) = self.target_mut(id, rule, new, arrival.now) else { continue };
             target.add(arrival.node, new, arrival.now);
 
             if let Some(outcomes) = outcomes
@@ -276,22 +278,24 @@ impl RuleRow {
         }
     }
 
-    fn add_refusals(&mut self, report: &RuleReport<'_>, arrival: &ReceivedSummary<'_>) {
-        match report.refusals {
+    fn add_refusals(&mut self, report: &RuleSummary, arrival: &ReceivedSummary<'_>) {
+        let answered = report.traffic.as_ref().map_or(0, |it| it.requests.answered);
+        let unanswered = report.outcomes.as_ref().map_or(0, |it| it.outcomes.unanswered());
+        match &report.refusals {
             Some(rule) => self.refusals.add(rule, arrival.summary.window, arrival.second),
-            None => self.refusals.add_admitted(report.answered(), arrival.second),
+            None => self.refusals.add_admitted(answered, arrival.second),
         }
         // Unanswered requests were admitted too, such as a long poll that its client has ended.
-        self.refusals.add_admitted(report.unanswered(), arrival.second);
-        if let Some(reason) = report.auth_failure {
+        self.refusals.add_admitted(unanswered, arrival.second);
+        if let Some(reason) = &report.auth_failure {
             self.refusals.set_auth_failure(reason);
         }
 
-        let share = match report.refusals {
+        let share = match &report.refusals {
             Some(it) => {
                 RefusedShare { answered: it.answered, refused: it.refused() - it.unmatched() }
             }
-            None => RefusedShare { answered: report.answered(), refused: 0 },
+            None => RefusedShare { answered, refused: 0 },
         };
         if share != RefusedShare::default() {
             self.seconds.at(arrival.second).refused.add(share);
@@ -323,6 +327,7 @@ impl RuleRow {
 
     fn target_mut(
         &mut self,
+        id: &RuleId,
         rule: &RuleTraffic,
         target: &TargetTraffic,
         now: Moment,
@@ -337,7 +342,7 @@ impl RuleRow {
             Err(_) if self.targets.len() >= 2 * MAX_TARGETS => return None,
             Err(index) => {
                 self.targets.reserve_exact(1);
-                self.targets.insert(index, RuleTarget::new(TargetPlace::of(rule, target), now));
+                self.targets.insert(index, RuleTarget::new(TargetPlace::of(id, rule, target), now));
                 index
             }
         };

@@ -27,11 +27,10 @@ use tradewind_model::protocol::report_details::{
     MAX_LINKS, NeighbourLink, NodeLinks, ReportDetails, TargetLink,
 };
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{
-    OutcomeSummary, Outcomes, RuleOutcomes, TrafficReport,
-};
+use tradewind_model::reports::outcome_counts::RuleOutcomes;
+use tradewind_model::reports::summary::{NodeDetails, RuleSummary, TrafficSummary};
 use tradewind_model::reports::traffic::{
-    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 use tradewind_node::net::connect::Connector;
 use tradewind_proto::v1 as proto;
@@ -240,11 +239,10 @@ impl SimulatedNode {
                     {
                         let window = std::mem::replace(&mut last, Instant::now()).elapsed();
                         let summary = summary(window, region, sizes, &mut self.rng);
-                        let report = TrafficReport { outcomes: Some(outcomes(&summary)), summary };
 
                         summaries += 1;
                         details.links = (summaries % SUMMARIES_PER_LINKS == 0).then(links);
-                        stream.send_message(&FromNode::Traffic(Box::new(report))).await?;
+                        stream.send_message(&FromNode::Traffic(Box::new(summary))).await?;
                     }
                     false
                 }
@@ -283,21 +281,6 @@ async fn fetch_outlines(url: String) -> Result<(), AnyError> {
     }
 }
 
-/// Returns outcomes in which all requests of `summary` have succeeded.
-fn outcomes(summary: &TrafficSummary) -> OutcomeSummary {
-    let good = |requests: Requests| Outcomes { requests: requests.answered, ..Outcomes::default() };
-    let of_rule = |traffic: &RuleTraffic| RuleOutcomes {
-        outcomes: good(traffic.requests),
-        ended: traffic.requests.answered,
-        ..RuleOutcomes::new(traffic.rule.clone())
-    };
-    OutcomeSummary {
-        total: good(summary.total),
-        rules: summary.rules.iter().map(of_rule).collect(),
-        ..OutcomeSummary::default()
-    }
-}
-
 /// Makes up a node's latencies to a few neighbours, and to as many targets as a report can hold.
 fn links() -> Arc<NodeLinks> {
     let time = Duration::from_millis(5);
@@ -329,8 +312,7 @@ fn summary(
     rng: &mut SmallRng,
 ) -> TrafficSummary {
     let mut all = TrafficSummary { window, ..TrafficSummary::default() };
-    for _ in 0..RULES_PER_SUMMARY {
-        let rule = rng.random_range(0..sizes.rules);
+    for rule in rand::seq::index::sample(rng, sizes.rules, RULES_PER_SUMMARY.min(sizes.rules)) {
         let answered = rng.random_range(5..15);
         let mut latencies = Latencies::default();
         latencies.add(Latencies::bucket(Duration::from_millis(5)), answered);
@@ -341,14 +323,22 @@ fn summary(
         all.latencies += &latencies;
         let place = (region % TARGETS_PER_RULE) as u32;
         let state = TargetCondition::Used;
-        all.rules.push(RuleTraffic {
-            rule: RuleId::parse(&format!("service-{rule}")).expect("digits and letters are an id"),
+        let id = RuleId::parse(&format!("service-{rule}")).expect("digits and letters are an id");
+        let traffic = RuleTraffic {
             version: Version::new(1),
             requests,
             failed_with: 0,
             targets: vec![TargetTraffic { place, attempts, latencies, state }],
+        };
+        let outcomes =
+            RuleOutcomes { outcomes: requests.into(), ended: answered, ..RuleOutcomes::default() };
+        all.rules.push(RuleSummary {
+            traffic: Some(traffic),
+            outcomes: Some(outcomes),
+            ..RuleSummary::new(id)
         });
     }
+    all.details = Some(NodeDetails { total: all.total.into(), ..NodeDetails::default() });
 
     // Make up the round-trip times to the other regions.
     let rtt = |other: usize| {

@@ -7,16 +7,14 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::Version;
-use tradewind_model::reports::outcome_counts::{
-    OutcomeSummary, Outcomes, RuleOutcomes, TrafficReport,
-};
+use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes};
 use tradewind_model::reports::rule_counts::RuleCounter;
-use tradewind_model::reports::traffic::TrafficSummary;
+use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::samples::{forwarding, id, node, s};
 use tradewind_platform::telemetry::request_metrics::RuleCounters;
 
 use super::document_of;
-use crate::wire::stream::traffic_proto::{move_overflow, read_report, report_message};
+use crate::wire::stream::traffic_proto::{message, read};
 
 /// The number of rules that a summary has room for.
 const ROOM: usize = 8;
@@ -39,24 +37,20 @@ impl Fleet {
         for (counter, count) in RuleCounter::ALL.into_iter().zip(1..) {
             (0..count).for_each(|_| self.counters.count(counter));
         }
-        let outcomes = RuleOutcomes { events: self.counters.take_events(), ..requests("shop", 1) };
-        self.turns.add(update(outcomes), s(second));
+        let outcomes = RuleOutcomes { events: self.counters.take_events(), ..requests(1) };
+        self.turns.add(&id("shop"), update(outcomes), s(second));
     }
 
     /// Sends a summary over the wire, for which `shop` competes with `busier_rules`.
     fn report(&mut self, second: u64, busier_rules: usize) {
         for number in 0..busier_rules {
-            self.turns.add(update(requests(&format!("busy-{number}"), 100)), s(second));
+            self.turns.add(&id(&format!("busy-{number}")), update(requests(100)), s(second));
         }
         let mut summary = TrafficSummary::default();
-        let mut outcomes = OutcomeSummary::default();
-        self.turns.fill(ROOM, &mut summary, &mut outcomes, s(second));
-        move_overflow(&mut summary, &mut outcomes);
-        self.listings += outcomes.rules.iter().filter(|it| it.rule == id("shop")).count() as u64;
+        self.turns.fill(ROOM, &mut summary, s(second));
+        self.listings += summary.outcomes().filter(|(rule, _)| **rule == id("shop")).count() as u64;
 
-        let message = report_message(&TrafficReport { summary, outcomes: Some(outcomes) });
-        let TrafficReport { summary, outcomes } = read_report(&message).unwrap();
-        self.traffic.add_summary(&node(), "fra", &summary, outcomes.as_ref(), s(second));
+        self.traffic.add_summary(&node(), "fra", &read(&message(&summary)).unwrap(), s(second));
     }
 
     /// The value of each counter in the fleet document.
@@ -71,9 +65,9 @@ impl Fleet {
     }
 }
 
-fn requests(rule: &str, count: u64) -> RuleOutcomes {
+fn requests(count: u64) -> RuleOutcomes {
     let outcomes = Outcomes::from_counts(&[count]);
-    RuleOutcomes { outcomes, ended: count, ..RuleOutcomes::new(id(rule)) }
+    RuleOutcomes { outcomes, ended: count, ..RuleOutcomes::default() }
 }
 
 fn update(outcomes: RuleOutcomes) -> RuleUpdate {

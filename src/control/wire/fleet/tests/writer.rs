@@ -15,11 +15,13 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, RuleOutcomes, Symptom};
+use tradewind_model::reports::outcome_counts::{RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::{RefusalSummary, StatusClasses};
+use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
 use tradewind_model::reports::traffic::{
-    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
+use tradewind_model::samples::{first_traffic, rule_traffic};
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use super::*;
@@ -57,7 +59,6 @@ fn summary(failed: u64) -> TrafficSummary {
     };
     let requests = Requests { answered: 100, failed };
     let rule = RuleTraffic {
-        rule: RuleId::parse("shop").unwrap(),
         version: Version::new(3),
         requests,
         failed_with: if failed > 0 { 502 } else { 0 },
@@ -69,7 +70,7 @@ fn summary(failed: u64) -> TrafficSummary {
         window,
         total: requests,
         latencies,
-        rules: vec![rule],
+        rules: vec![rule_traffic(RuleId::parse("shop").unwrap(), rule)],
         distances,
         ..TrafficSummary::default()
     }
@@ -126,7 +127,7 @@ fn selected(
 fn refusal_rate_excludes_traffic_of_old_nodes() {
     let [old, new] = ["fra1", "fra2"].map(|name| NodeId::parse(name).unwrap());
     let mut traffic = FleetTraffic::default();
-    (0..20).for_each(|second| traffic.add_summary(&old, "fra", &summary(0), None, at(second)));
+    (0..20).for_each(|second| traffic.add_summary(&old, "fra", &summary(0), at(second)));
     let shown = document(&traffic, 2, at(20));
     assert!(!shown.to_string().contains("refusedShare"), "{shown}");
 
@@ -134,8 +135,8 @@ fn refusal_rate_excludes_traffic_of_old_nodes() {
     let refusals = Some(RefusalSummary { refused: 40, by_status, ..RefusalSummary::default() });
     let counting = TrafficSummary { refusals, ..summary(0) };
     for second in 20..30 {
-        traffic.add_summary(&old, "fra", &summary(0), None, at(second));
-        traffic.add_summary(&new, "fra", &counting, None, at(second));
+        traffic.add_summary(&old, "fra", &summary(0), at(second));
+        traffic.add_summary(&new, "fra", &counting, at(second));
     }
     let shown = document(&traffic, 2, at(30));
     assert_eq!(shown["traffic"]["refusedShare"], 0.4);
@@ -148,7 +149,7 @@ fn refusal_rate_excludes_traffic_of_old_nodes() {
 fn fleet_document_summarises_healthy_fleet() {
     let mut traffic = FleetTraffic::default();
     let fra1 = NodeId::parse("fra1").unwrap();
-    (0..60).for_each(|second| traffic.add_summary(&fra1, "fra", &summary(0), None, at(second)));
+    (0..60).for_each(|second| traffic.add_summary(&fra1, "fra", &summary(0), at(second)));
 
     let shown = document(&traffic, 1_000, at(60));
 
@@ -208,7 +209,7 @@ fn failing_rule_marks_fleet_unhealthy() {
     let fra1 = NodeId::parse("fra1").unwrap();
     for second in 0..60 {
         let failed = if second < 50 { 0 } else { 90 };
-        traffic.add_summary(&fra1, "fra", &summary(failed), None, at(second));
+        traffic.add_summary(&fra1, "fra", &summary(failed), at(second));
     }
     let shown = document(&traffic, 1, at(60));
     assert_eq!(shown["healthy"], false);
@@ -225,7 +226,7 @@ fn with_a_dead_target() -> FleetTraffic {
     let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
     for second in 0..40 {
         let failed = if second < 20 { 0 } else { 90 };
-        traffic.add_summary(&node, "fra", &summary(failed), None, at(second));
+        traffic.add_summary(&node, "fra", &summary(failed), at(second));
     }
     traffic
 }
@@ -272,11 +273,10 @@ fn shared_target_lists_failing_rule_first() {
     both.insert(RuleId::parse("wiki").unwrap(), both.values().next().unwrap().clone());
     let mut traffic = FleetTraffic::default();
     for second in 0..20 {
-        let (mut all, mut wiki) = (summary(0), summary(90).rules.remove(0));
-        wiki.rule = RuleId::parse("wiki").unwrap();
+        let (mut all, mut wiki) = (summary(0), first_traffic(&mut summary(90)).clone());
         wiki.targets[0].attempts = Attempts::default();
-        all.rules.push(wiki);
-        traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &all, None, at(second));
+        all.rules.push(rule_traffic(RuleId::parse("wiki").unwrap(), wiki));
+        traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &all, at(second));
     }
 
     let list = selected(json!({ "list": "targets" }), &both, &traffic, 1, at(20));
@@ -301,26 +301,13 @@ fn sole_target_is_blamed_when_clients_time_out() {
     {
         let mut traffic = FleetTraffic::default();
         for second in 0..120 {
-            let mut own = RuleOutcomes {
-                rule: id.clone(),
-                outcomes: Default::default(),
-                ended: 100,
-                rejected_with: 0,
-                rejected_at: Vec::new(),
-                events: Default::default(),
-            };
+            let mut own = RuleOutcomes { ended: 100, ..Default::default() };
             own.outcomes.requests = 100;
             own.outcomes[Symptom::Abandoned] = if second < 60 { 0 } else { abandoned };
-            let outcomes =
-                OutcomeSummary { total: own.outcomes, rules: vec![own], ..Default::default() };
-            let all = TrafficSummary { rules: Vec::new(), ..summary(0) };
-            traffic.add_summary(
-                &NodeId::parse("fra1").unwrap(),
-                "fra",
-                &all,
-                Some(&outcomes),
-                at(second),
-            );
+            let details = Some(NodeDetails { total: own.outcomes, ..Default::default() });
+            let mut all = TrafficSummary { rules: Vec::new(), details, ..summary(0) };
+            all.rule_mut(&id).outcomes = Some(own);
+            traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &all, at(second));
         }
 
         assert_eq!(document_of(&rules, &traffic, 1, at(120))["targets"][0]["fault"], fault);

@@ -13,11 +13,11 @@ use tradewind_model::reports::clients::{ClientSample, ClientSet, SAMPLE_SLOTS};
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
 use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
 use tradewind_model::reports::fault_locations::{
-    Dimension, FaultLocation, ReplicaFault, ReplicaSet, RuleFaultLocations,
+    Dimension, FaultLocation, ReplicaFault, ReplicaSet,
 };
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::outcome_counts::{
-    OtherAttempts, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
+    ObservedTraffic, OtherAttempts, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
@@ -27,12 +27,14 @@ use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProble
 use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::RuleCounts;
+use tradewind_model::reports::summary::{NodeDetails, RolloutFigures, RuleSummary, TrafficSummary};
 use tradewind_model::reports::traffic::{
-    Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
-    TargetTraffic,
+    Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::samples;
+use tradewind_model::samples::{first_traffic, rule_traffic};
+use tradewind_proto::convert::Field;
 
 use super::*;
 
@@ -55,12 +57,16 @@ fn refused() -> RefusedClient {
 }
 
 fn summary(rules: usize) -> TrafficSummary {
-    let rule = |number| RuleTraffic {
-        rule: samples::id(&format!("shop-{number}")),
-        version: Some(samples::version(8)),
-        requests: Requests { answered: 20, failed: 4 },
-        failed_with: 502,
-        targets: vec![target(0), target(2)],
+    let rule = |number| {
+        rule_traffic(
+            samples::id(&format!("shop-{number}")),
+            RuleTraffic {
+                version: Some(samples::version(8)),
+                requests: Requests { answered: 20, failed: 4 },
+                failed_with: 502,
+                targets: vec![target(0), target(2)],
+            },
+        )
     };
     TrafficSummary {
         window: Duration::from_secs(1),
@@ -69,7 +75,7 @@ fn summary(rules: usize) -> TrafficSummary {
         rules: (0..rules).map(rule).collect(),
         distances: vec![("iad".to_owned(), Duration::from_millis(88))],
         rollouts: Vec::new(),
-        takes_rollouts: true,
+        details: None,
         made: WallTime(1_800_000_000_000),
         expiring: vec![("/etc/shop.pem".to_owned(), WallTime(1_800_000_100_000))],
         refused: vec![refused()],
@@ -125,7 +131,10 @@ fn rollout(number: usize) -> RolloutFigures {
     let mut responses = Responses::default();
     responses.add(0, 3);
     responses.add(8, (1 << 20) - 3);
-    let stats = Figures { requests, latencies, responses };
+    let stats = ObservedTraffic {
+        figures: Figures { requests, latencies, responses },
+        outcomes: Outcomes::default(),
+    };
     RolloutFigures {
         rule: samples::id(&format!("shop-{number}")),
         version: samples::version(9),
@@ -160,22 +169,6 @@ fn large_traffic_summary_is_truncated_to_2_kib() {
     }
 }
 
-#[test]
-fn client_key_from_old_node_is_redacted() {
-    for (client, redacted, read) in [
-        ("secret", false, "sha256:2bb80d53"),
-        ("198.51.100.7", false, "198.51.100.7"),
-        // Passed on by an orchestrator of an earlier release.
-        ("sha256:2bb80d53", false, "sha256:2bb80d53"),
-        ("198.51.100.7 shop.example", true, "198.51.100.7 shop.example"),
-    ] {
-        let client = client.to_owned();
-        let message = proto::RefusedClient { client, redacted, ..refused().to_wire() };
-        let summary = proto::TrafficSummary { refused: vec![message], ..Default::default() };
-        assert_eq!(super::read(&summary).unwrap().refused[0].client, read);
-    }
-}
-
 fn full_connections() -> Connections {
     Connections {
         usable: 9,
@@ -193,10 +186,8 @@ fn full_connections() -> Connections {
     }
 }
 
-fn full_outcomes() -> OutcomeSummary {
-    let rule = samples::id("shop");
-    let counts = Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]);
-    OutcomeSummary {
+fn full_details() -> NodeDetails {
+    NodeDetails {
         has_waiting_rules: true,
         lacks_cpu: true,
         clients: vec![7, 1 << 23],
@@ -207,24 +198,8 @@ fn full_outcomes() -> OutcomeSummary {
         imminent_expiries: vec![WallTime(1_800_000_100_000)],
         cut_off_relays: vec![("sin1".to_owned(), "sin".to_owned())],
         accepted: Some(7),
-        more_rules: Vec::new(),
-        more_refusals: Vec::new(),
         other_attempts: Vec::new(),
-        total: counts,
-        unknown_symptoms: &[],
-        rollouts: vec![(rule.clone(), [counts, Outcomes::default()])],
-        rules: vec![
-            RuleOutcomes {
-                rule,
-                outcomes: counts,
-                ended: 88,
-                rejected_with: 404,
-                rejected_at: vec![(3, 2)],
-                events: RuleCounts::from_counts([4, 1, 0, 2]),
-            };
-            30
-        ],
-        auth_failures: vec![(samples::id("shop"), "wrong_name".to_owned())],
+        total: Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]),
         target_errors: vec![("https://app:443".to_owned(), TargetError::Certificate)],
         connections: full_connections(),
         fallbacks: vec!["http://web".to_owned()],
@@ -238,26 +213,12 @@ fn full_outcomes() -> OutcomeSummary {
             sent: 4,
         }],
         lists_all_checks: true,
-        places: vec![RuleFaultLocations {
-            rule: RuleId::parse("shop").unwrap(),
-            places: vec![FaultLocation {
-                symptom: Symptom::Failed,
-                dimension: Dimension::Path,
-                value: "POST /checkout".to_owned(),
-                is_mostly_bad: true,
-            }],
-        }],
         replicas: vec![ReplicaSet {
             url: "http://web".to_owned(),
             replicas: vec![([10, 0, 0, 1].into(), Some(ReplicaFault::Down))],
         }],
         planned_downtimes: vec!["http://10.1.0.11:8080".to_owned()],
         failing_checks: vec![("http://10.1.0.10:8080".to_owned(), "status 404".to_owned())],
-        cookies: vec![RuleCookies {
-            rule: samples::id("shop"),
-            misses: 7,
-            dropped: Some("cart".to_owned()),
-        }],
     }
 }
 
@@ -271,25 +232,68 @@ fn full_role() -> RuleRole {
     }
 }
 
-#[test]
-fn request_outcomes_are_delivered_even_with_full_summary() {
-    let outcomes = full_outcomes();
-    let mut sent = message(&summary(1_000));
-    sent.outcomes = Some(outcomes.to_wire());
-    assert!(sent.encoded_len() > SUMMARY_BYTES && read(&sent).is_ok());
-    let report = TrafficReport { summary: summary(1_000), outcomes: Some(outcomes) };
-    assert_eq!(decode(&encode(&report)).unwrap().outcomes, report.outcomes);
+fn rule_outcomes() -> RuleOutcomes {
+    RuleOutcomes {
+        outcomes: full_details().total,
+        ended: 88,
+        rejected_with: 404,
+        rejected_at: vec![(3, 2)],
+        events: RuleCounts::from_counts([4, 1, 0, 2]),
+    }
 }
 
 #[test]
-fn missing_symptom_list_defaults_to_release_0_3_0() {
-    use tradewind_model::reports::outcome_counts::Symptom::*;
-    let unknown = |known_symptoms| {
-        let sent = proto::OutcomeSummary { known_symptoms, ..Default::default() };
-        OutcomeSummary::from_wire(&sent, "outcomes").unwrap().unknown_symptoms
+fn every_part_of_a_rule_round_trips() {
+    let (details, cache) = (Some(full_details()), Some(CacheSummary::default()));
+    let mut summary = TrafficSummary { details, cache, rollouts: vec![rollout(0)], ..summary(2) };
+    summary.rollouts[0].now.outcomes = full_details().total;
+    first_traffic(&mut summary).targets = (0..20).map(target).collect();
+    summary.rules[0] = RuleSummary {
+        id: summary.rules[0].id.clone(),
+        traffic: summary.rules[0].traffic.take(),
+        outcomes: Some(rule_outcomes()),
+        refusals: Some(RuleRefusals { answered: 20, ..RuleRefusals::default() }),
+        auth_failure: Some("wrong_name".to_owned()),
+        site: Some(SiteRequests { answered: 3, failed: 2, refused: 1 }),
+        cache: Some(RuleCacheTraffic {
+            unstored: Some(("private".to_owned(), 2)),
+            ..Default::default()
+        }),
+        cookies: Some(RuleCookies { misses: 7, dropped: Some("cart".to_owned()) }),
+        fault_locations: Some(vec![FaultLocation {
+            symptom: Symptom::Failed,
+            dimension: Dimension::Path,
+            value: "POST /checkout".to_owned(),
+            is_mostly_bad: true,
+        }]),
     };
-    assert_eq!(unknown(None), [Unfinished, Redirected, Empty, Slow]);
-    assert_eq!(unknown(Some(100)), [], "a later release knows more");
+
+    let sent = message(&summary);
+
+    assert_eq!(Vec::from_iter(sent.rules.iter().map(|it| it.targets.len())), [8, 2, 8, 4]);
+    assert_eq!(read(&sent).unwrap(), summary);
+}
+
+#[test]
+fn request_outcomes_are_delivered_even_with_full_summary() {
+    let mut summary = TrafficSummary { details: Some(full_details()), ..summary(1_000) };
+    summary.rules[..30].iter_mut().for_each(|rule| rule.outcomes = Some(rule_outcomes()));
+
+    let sent = message(&summary);
+    let at_neighbour = decode(&encode(&summary)).unwrap();
+
+    assert!(sent.encoded_len() > SUMMARY_BYTES && read(&sent).is_ok());
+    assert_eq!(at_neighbour.details, summary.details);
+    assert!(at_neighbour.outcomes().eq(summary.outcomes()));
+}
+
+#[test]
+fn summary_keeps_its_rules_when_details_do_not_fit() {
+    let summary = TrafficSummary { details: Some(full_details()), ..summary(3) };
+    let without_details = TrafficSummary { details: None, ..summary.clone() };
+    let limit = message(&without_details).encoded_len();
+
+    assert_eq!(decode(&encode_within(&summary, limit)).unwrap(), without_details);
 }
 
 #[test]
@@ -302,19 +306,23 @@ fn rejects_latency_histogram_with_too_many_buckets() {
 #[test]
 fn truncated_cache_summary_keeps_totals_and_first_rules() {
     let requests = CacheRequests { by_result: [900, 5, 4, 3, 2, 80, 1], hidden_failures: 5 };
-    let rule = |number| RuleCacheTraffic {
-        rule: RuleId::parse(&format!("rule-{number}")).unwrap(),
-        requests,
-        unstored: (number % 2 == 0).then(|| ("set_cookie".to_owned(), 70)),
-    };
     let size = CacheSize { bytes: 1 << 33, limit_bytes: 1 << 34, entries: 9 };
-    let mut sent = CacheSummary { total: requests, rules: (0..64).map(rule).collect(), size };
+    let cache = Some(CacheSummary { total: requests, size });
+    let mut sent = TrafficSummary { cache, ..TrafficSummary::default() };
+    for number in 0..64 {
+        let unstored = (number % 2 == 0).then(|| ("set_cookie".to_owned(), 70));
+        sent.rule_mut(&samples::id(&format!("rule-{number}"))).cache =
+            Some(RuleCacheTraffic { requests, unstored });
+    }
+    let whole = rule_lists::split(&sent).cache.unwrap();
+
     let mut left = 1_500;
-    let message = fitting_cache(sent.to_wire(), &mut left).unwrap();
-    assert!(left >= 1_100 && left + message.encoded_len() < 1_500, "{left}");
-    let received = CacheSummary::from_wire(&message, "cache").unwrap();
+    let fitting = fitting_cache(whole.clone(), &mut left).unwrap();
+    let received = read(&message(&sent)).unwrap();
+
+    assert!(left >= 1_100 && left + fitting.encoded_len() < 1_500, "{left}");
+    assert_eq!(fitting_cache(whole, &mut 20), None);
     assert!(received.rules.len() >= 8);
-    assert_eq!(fitting_cache(sent.to_wire(), &mut 20), None);
     sent.rules.truncate(received.rules.len());
     assert_eq!(received, sent);
 }
@@ -344,7 +352,7 @@ fn truncated_certificate_list_is_marked_partial() {
     }
 }
 
-fn many_refusals(entries: usize, id_bytes: usize) -> RefusalSummary {
+fn many_refusals(entries: usize, id_bytes: usize) -> TrafficSummary {
     let id = |number: usize| samples::id(&format!("{number:0id_bytes$}"));
     let refusals = |number| Refusals {
         reason: RefusalReason { cause: RefusalCause::ConcurrencyLimit, by: Some(id(number)) },
@@ -352,71 +360,78 @@ fn many_refusals(entries: usize, id_bytes: usize) -> RefusalSummary {
         clients: ClientSet(u64::MAX),
     };
     let causes: Vec<Refusals> = (0..entries).map(refusals).collect();
-    let rule = |number| RuleRefusals {
-        rule: id(number),
-        answered: 1 << 31,
-        causes: causes.clone(),
-        limited: ClientSample([0xfffc; SAMPLE_SLOTS]),
+    let limited = ClientSample([0xfffc; SAMPLE_SLOTS]);
+    let rule = |number| RuleSummary {
+        refusals: Some(RuleRefusals { answered: 1 << 31, causes: causes.clone(), limited }),
+        site: Some(SiteRequests { answered: 1 << 31, failed: 1 << 20, refused: 1 << 30 }),
+        ..RuleSummary::new(id(number))
     };
-    let requests = SiteRequests { answered: 1 << 31, failed: 1 << 20, refused: 1 << 30 };
-    RefusalSummary {
-        refused: 1 << 30,
-        by_status: StatusClasses([1 << 30, 2, 1 << 30, 4]),
+    TrafficSummary {
         rules: (0..entries).map(rule).collect(),
-        sites: (0..entries).map(|number| (id(number), requests)).collect(),
-        causes,
-        has_more_sites: false,
+        refusals: Some(RefusalSummary {
+            refused: 1 << 30,
+            by_status: StatusClasses([1 << 30, 2, 1 << 30, 4]),
+            causes,
+            has_more_sites: false,
+        }),
+        ..TrafficSummary::default()
     }
 }
 
 #[test]
 fn refusal_summary_round_trips() {
-    for summary in [many_refusals(2, 8), RefusalSummary::default()] {
-        assert_eq!(RefusalSummary::from_wire(&summary.to_wire(), "refusals").unwrap(), summary);
+    for summary in [many_refusals(2, 8), many_refusals(0, 8)] {
+        assert_eq!(read(&message(&summary)).unwrap(), summary);
     }
 }
 
 #[test]
 fn large_refusal_summary_is_truncated_to_1_kib() {
+    let first_cause =
+        |summary: &TrafficSummary| summary.rules[0].refusals.clone().unwrap().causes.remove(0);
     for id_bytes in [2, 20, 60, 128] {
         let all = many_refusals(64, id_bytes);
-        let sent = all.to_wire();
-        assert!(sent.encoded_len() < 1_024, "{id_bytes}: {}", sent.encoded_len());
-        let received = RefusalSummary::from_wire(&sent, "refusals").unwrap();
-        assert_eq!(received.rules[0].causes[0], all.rules[0].causes[0]);
-        assert_eq!((received.refused, received.has_more_sites), (all.refused, true));
+
+        let sent = message(&all);
+        let received = read(&sent).unwrap();
+
+        let size = sent.refusals.unwrap().encoded_len();
+        assert!(size < 1_024, "{id_bytes}: {size}");
+        assert_eq!(first_cause(&received), first_cause(&all));
+        let totals = received.refusals.unwrap();
+        assert_eq!((totals.refused, totals.has_more_sites), (1 << 30, true));
     }
 }
 
 #[test]
+fn refusals_overflowing_summary_are_still_delivered() {
+    let all = TrafficSummary { details: Some(NodeDetails::default()), ..many_refusals(20, 8) };
+
+    let received = read(&message(&all)).unwrap();
+
+    assert_eq!(received.rules.iter().filter(|rule| rule.refusals.is_some()).count(), 20);
+}
+
+#[test]
 fn refusal_decoder_skips_unknown_cause_but_rejects_invalid_sample() {
-    let mut sent = many_refusals(2, 8).to_wire();
-    sent.causes[0].cause = "later".to_owned();
-    assert_eq!(RefusalSummary::from_wire(&sent, "refusals").unwrap().causes.len(), 1);
-    sent.rules[0].limited.push(32 << 16);
-    assert!(RefusalSummary::from_wire(&sent, "refusals").is_err());
+    let mut sent = message(&many_refusals(2, 8));
+    sent.refusals.as_mut().unwrap().causes[0].cause = "later".to_owned();
+    assert_eq!(read(&sent).unwrap().refusals.unwrap().causes.len(), 1);
+    sent.refusals.as_mut().unwrap().rules[0].limited.push(32 << 16);
+    assert!(read(&sent).is_err());
 }
 
 #[test]
 fn rules_overflowing_summary_are_still_delivered() {
-    let whole = summary(100);
-    let mut summary = whole.clone();
+    let mut whole = summary(100);
     let other = OtherAttempts {
         url: "http://web".to_owned(),
         attempts: Attempts { succeeded: 4, failed: 3, unconnected: 2, timed_out: 1 },
         latencies: whole.latencies,
     };
-    let mut outcomes = OutcomeSummary { other_attempts: vec![other.clone()], ..Default::default() };
-    move_overflow(&mut summary, &mut outcomes);
-    let report = TrafficReport { summary, outcomes: Some(outcomes) };
+    whole.details = Some(NodeDetails { other_attempts: vec![other], ..Default::default() });
 
-    let arrived = decode(&encode_within(&report, MAX_SUMMARY_BYTES)).unwrap();
-    let outcomes = arrived.outcomes.unwrap();
-    assert!(!outcomes.more_rules.is_empty());
-    assert_eq!([arrived.summary.rules, outcomes.more_rules].concat(), whole.rules);
-    assert_eq!(outcomes.other_attempts, [other]);
-    assert!(
-        decode(&encode(&report)).unwrap().outcomes.is_some(),
-        "neighbours get the rest of the outcomes"
-    );
+    assert!(!message(&whole).outcomes.unwrap().more_rules.is_empty());
+    assert_eq!(decode(&encode_within(&whole, MAX_SUMMARY_BYTES)).unwrap(), whole);
+    assert!(decode(&encode(&whole)).unwrap().details.is_some(), "neighbours get the details");
 }
