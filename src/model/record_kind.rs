@@ -10,7 +10,7 @@ pub const JOINED: &str = "tradewind.joined.";
 /// The id prefix of certificate records, which is followed by 32 hexadecimal digits.
 pub const CERTIFICATE: &str = "tradewind.certificate.";
 /// The id prefix of token records, which is followed by 16 hexadecimal digits. The ids look like
-/// those of certificates, because earlier releases would treat any other live record as a rule.
+/// those of certificates, and are part of the signed ledger.
 pub const TOKEN: &str = "tradewind.certificate.0000000000000000";
 /// The id prefix of the records of retired cluster keys.
 pub(super) const RETIRED_KEY: &str = "tradewind.revoked.key.";

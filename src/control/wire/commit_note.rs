@@ -1,8 +1,7 @@
 //! Encodes the author and message of a commit, as request headers and as stored fields after a
 //! record.
 //!
-//! The note travels in headers even over gRPC, because orchestrators of the first release refuse
-//! writes with unknown fields but ignore unknown headers. Values may be percent-encoded, as in
+//! The note travels in headers over both HTTP and gRPC. Values may be percent-encoded, as in
 //! `grpc-message`.
 
 use http::HeaderMap;
@@ -63,8 +62,7 @@ pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
     bytes
 }
 
-/// Decodes a version of a rule and its note. The note is empty for versions that earlier releases
-/// stored.
+/// Decodes a version of a rule and its note. The note is empty if the version was stored without one.
 pub fn decode_noted(bytes: &[u8]) -> Result<(Record, CommitNote), WireError> {
     let record = decode_record(bytes)?;
     let fields = NoteFields::decode(bytes).map_err(|_| WireError::Undecodable("commit note"))?;
@@ -113,7 +111,7 @@ mod tests {
         let record = samples::record("shop", 48, Some(b"x".to_vec()));
         assert_eq!(decode_noted(&encode_noted(&record, &note)), Ok((record.clone(), note)));
 
-        // As earlier releases wrote it, and as they read it.
+        // A record without a note is valid, and a reader of records skips the note.
         let bare = encode_record(&record);
         assert_eq!(decode_noted(&bare), Ok((record.clone(), CommitNote::default())));
         assert_eq!(bare, encode_noted(&record, &CommitNote::default()));

@@ -95,8 +95,7 @@ fn check_new_rule(parsed: &ParsedRule) {
     assert_eq!((&again.rule, &again.data), (rule, data));
 }
 
-/// Asserts that a rule that this or an earlier release has accepted survives the ledger and JSON
-/// unchanged, and can be routed.
+/// Asserts that a valid or stored rule survives the ledger and JSON unchanged, and can be routed.
 fn check_accepted_rule(parsed: &ParsedRule) {
     let ParsedRule { id, rule, data, .. } = parsed;
     assert!(data.len() <= limits::RULE_BYTES);

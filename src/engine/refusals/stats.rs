@@ -1,7 +1,7 @@
 //! The sums of the refusals at all nodes, for the fleet document.
 //!
-//! Nodes of earlier releases report no refusals. Their requests are left out of the shares, so that
-//! they do not count as served.
+//! A summary lacks its refusals if they did not fit. Its requests are then left out of the shares, so
+//! that they do not count as served.
 
 use std::collections::BTreeMap;
 

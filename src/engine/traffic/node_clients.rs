@@ -86,7 +86,7 @@ impl FleetClients {
         }
     }
 
-    /// Returns `None` if the node has listed no client, as nodes up to release 0.6.1 never do.
+    /// Returns `None` if the node has listed no client.
     pub(crate) fn of(&self, node: &NodeId) -> Option<&NodeClients> {
         self.0.get(node).map(Arc::as_ref)
     }

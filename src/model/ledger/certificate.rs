@@ -111,8 +111,8 @@ pub struct ManagedName {
     pub renew: WallTime,
     /// Whether to revoke the certificate once it is replaced, because its key may be compromised.
     pub revoke: bool,
-    /// The directory URL of the CA that issued the certificate, or empty without a certificate. In
-    /// records of earlier releases, an empty value means the account's directory.
+    /// The directory URL of the CA that issued the certificate, or empty without a certificate. A
+    /// stored record may have a certificate but no URL, which means the account's directory.
     pub issued_by: String,
     /// Replaced certificates that the CA has not revoked yet, in DER.
     pub to_revoke: Vec<Bytes>,

@@ -55,8 +55,8 @@ impl CommitNote {
         CommitNote { origin, ..self }
     }
 
-    /// The origin of an adopted edit. Returns `None` for other commits, and for edits that a
-    /// release before 0.3.0 adopted.
+    /// The origin of an adopted edit. Returns `None` for other commits, and for edits that were
+    /// stored without their origin.
     pub fn origin(&self) -> Option<EditOrigin> {
         self.origin
     }

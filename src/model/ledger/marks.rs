@@ -1,8 +1,8 @@
 //! Ledger records that are not rules: revocations, joins of nodes, and certificates.
 //!
-//! Revocations and joins are written as retired records, so that every release replicates them.
+//! Revocations and joins are written as retired records, which replicate like deleted rules.
 //! Unlike deleted rules, they must not be forgotten while a credential that they invalidate may
-//! still be used. Certificate records have a body (see `certificate`), which no release mistakes
+//! still be used. Certificate records have a body (see `certificate`), which cannot be mistaken
 //! for a rule.
 
 use std::time::Duration;

@@ -48,7 +48,7 @@ pub struct Override {
     /// its own name.
     pub writer: Option<WriterSignature>,
     /// Overrides that must be active before this one, such as the site that protects its hosts. The
-    /// list is not signed, because earlier releases pass an override on without it.
+    /// list is not part of the signed bytes.
     pub requires: Vec<OverrideMark>,
 }
 

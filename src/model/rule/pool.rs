@@ -20,7 +20,7 @@ pub const POOLS_PER_RULE: usize = 64;
 pub const POOLS_FORMAT: u32 = 6;
 
 /// The host of the placeholder target for a service without endpoints. The target has weight 0, so
-/// it is never contacted. Nodes of all releases count the resulting 503 as a failure.
+/// it is never contacted. Nodes count the resulting 503 as a failure.
 pub const NO_ENDPOINTS_HOST: &str = "no-endpoints.invalid";
 
 /// The prefix of the group name that a pool's targets get. The space prevents collisions, because

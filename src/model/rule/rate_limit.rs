@@ -45,7 +45,7 @@ pub struct UsageReport {
     /// When the node's process started, in milliseconds since 1970.
     pub started: u64,
     /// A sequence number by which receivers detect duplicate reports. It is `started` plus the
-    /// process's uptime in milliseconds, except that release 870e675 counts from 1.
+    /// process's uptime in milliseconds.
     pub number: u64,
     /// The usage, with one entry for each bucket.
     pub usage: Vec<Usage>,

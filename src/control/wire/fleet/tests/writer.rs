@@ -124,7 +124,7 @@ fn selected(
 }
 
 #[test]
-fn refusal_rate_excludes_traffic_of_old_nodes() {
+fn refusal_rate_excludes_summaries_without_refusals() {
     let [old, new] = ["fra1", "fra2"].map(|name| NodeId::parse(name).unwrap());
     let mut traffic = FleetTraffic::default();
     (0..20).for_each(|second| traffic.add_summary(&old, "fra", &summary(0), at(second)));
