@@ -22,7 +22,6 @@ use tradewind_model::reports::tunnels::Tunnels;
 
 use super::values::{parsed, without_last_zeros};
 use crate::codecs::{AsIs, Fitting, OrDefault, SendFirst, SkipInvalid, WriteRead};
-use crate::convert::Field;
 use crate::{field, fields, message, v1 as proto};
 
 /// The first rows of `RuleCounter`, which have a field of their own.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use tradewind_model::ids::RuleId;
 use tradewind_model::limits::WORD_BYTES;
 use tradewind_model::login::{AuthFault, AuthProblem};
 use tradewind_model::moment::WallTime;

@@ -423,7 +423,9 @@ fn partitioned_node_cannot_mark_target_unreachable() {
         let mut cut_off = second(1, 10, TargetCondition::Ejected);
         first_traffic(&mut cut_off).targets = failing
             .iter()
-            .map(|at| second(*at, 10, TargetCondition::Ejected).rules.remove(0).targets.remove(0))
+            .map(|at| {
+                first_traffic(&mut second(*at, 10, TargetCondition::Ejected)).targets.remove(0)
+            })
             .collect();
         for now in 0..10 {
             for (node, summary) in [("a", &second(0, 0, TargetCondition::Used)), ("b", &cut_off)] {

@@ -190,8 +190,8 @@ mod tests {
     }
 
     #[test]
-    fn metric_added_by_upgrade_does_not_trigger_incident() {
-        assert_eq!(found_after(Symptom::beyond(6)), []);
+    fn symptom_that_was_unknown_does_not_trigger_incident() {
+        assert_eq!(found_after(&Symptom::ALL[1..]), []);
         assert_eq!(found_after(&[]), [Symptom::Redirected]);
     }
 }
