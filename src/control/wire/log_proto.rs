@@ -75,14 +75,12 @@ pub struct LogBase {
 pub struct LogMember {
     /// The URL of the orchestrator's gRPC port.
     pub url: String,
-    /// Whether the orchestrator's entries include the previous entry's hash. False for the first
-    /// release.
-    pub names_previous: bool,
 }
 
 message!(LogHead { log, number = AsIs, key }, written = |_, message| message.format = FORMAT);
 message!(LogBase { number = AsIs, entries = Required, hash = EmptyIsNone });
-message!(LogMember { url = AsIs, names_previous });
+// Without `names_previous`, other members would accept entries without checking their hash.
+message!(LogMember { url = AsIs }, written = |_, message| message.names_previous = true);
 
 fields! {
     EntryHash as Bytes: |it| it.0.to_wire(), |wire, name| field::exact(wire, name).map(EntryHash);

@@ -166,12 +166,7 @@ impl Loop {
             }
 
             // Check that the entry continues the local history.
-            let position = if checked {
-                sharing.position.after(&logged, true)
-            } else {
-                sharing.after(&logged)
-            };
-            let Some(position) = position else {
+            let Some(position) = sharing.position.after(&logged, checked) else {
                 // Read the log, to get the missing entries or to learn that its history differs. A
                 // request that is already in flight does the same.
                 if !sharing.is_busy() {

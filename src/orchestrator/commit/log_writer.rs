@@ -44,9 +44,6 @@ pub(crate) struct Sharing {
     /// Why the log cannot be applied, and how many polls of its state remain until the next
     /// attempt.
     lost: Option<(String, u32)>,
-    /// Whether any orchestrator that shares the log writes entries without the hash of the previous
-    /// entry.
-    unnamed: bool,
     is_newest: bool,
     /// Whether the log has been read to its end at least once.
     pub(crate) is_complete: bool,
@@ -85,7 +82,6 @@ impl Sharing {
             trouble: None,
             is_gone: position.log == LogPosition::nowhere().log,
             lost: None,
-            unnamed: false,
             is_newest: false,
             is_complete: false,
             last_own: LogId::default(),
@@ -124,7 +120,6 @@ impl Sharing {
             }
         };
 
-        self.unnamed = state.members.iter().any(|member| !member.names_previous);
         let Some((end, _)) = state.end else { return self.lose_log() };
         self.is_gone = false;
         self.trouble = self.lost.as_ref().map(|(why, _)| why.clone());
@@ -169,12 +164,6 @@ impl Sharing {
             self.lost = None;
             self.trouble = None;
         }
-    }
-
-    /// Returns the position after an entry from the watch, if the entry continues the local
-    /// history.
-    pub(crate) fn after(&self, next: &Logged) -> Option<LogPosition> {
-        self.position.after(next, self.unnamed)
     }
 
     /// Appends an entry, unless another orchestrator has appended one meanwhile.

@@ -265,13 +265,13 @@ impl SharedLog {
 
     pub(super) fn reads_after(&self, last: LogPosition) -> Vec<RequestOp> {
         let entries = self.keys.range(&entry_key(last.number + 1), LOG, ENTRIES_PER_READ);
-        vec![self.keys.get(HEAD), self.keys.get(LAST), self.members(), entries]
+        vec![self.keys.get(HEAD), self.keys.get(LAST), entries]
     }
 
     /// Parses the response to the operations of `reads_after`.
     ///
     /// An entry without the hash of its predecessor is accepted only when the whole log is read
-    /// (`is_whole`), or while an orchestrator of the first release is a member.
+    /// (`is_whole`).
     pub(super) async fn read_newer(
         &self,
         last: LogPosition,
@@ -280,8 +280,6 @@ impl SharedLog {
     ) -> Result<Newer, LogError> {
         let mut found = ReadResults::of(answer);
         let (end, _) = read_end(&mut found)?.ok_or(LogError::Gone)?;
-        let members = read_members(&mut found);
-        let unnamed = is_whole || members.iter().any(|member| !member.names_previous);
 
         if end.log != last.log {
             return Ok(Newer::Elsewhere);
@@ -297,7 +295,7 @@ impl SharedLog {
         let mut position = last;
         for found in found.next() {
             let logged = self.read_entry(found).await?;
-            let Some(next) = position.after(&logged, unnamed) else { break };
+            let Some(next) = position.after(&logged, is_whole) else { break };
             position = next;
             entries.push(logged);
         }

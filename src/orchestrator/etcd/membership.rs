@@ -22,7 +22,7 @@ impl SharedLog {
     /// alive.
     pub(crate) async fn join(&self, url: &str) -> Result<i64, LogError> {
         let lease = self.client.grant(LEASE_SECONDS).await?;
-        let member = LogMember { url: url.to_owned(), names_previous: true };
+        let member = LogMember { url: url.to_owned() };
         let put = self.keys.put_for(&member_key(lease), member.encode(), lease);
         self.run(vec![put], LONG_TIMEOUT).await?;
         Ok(lease)
