@@ -7,7 +7,6 @@ use tradewind_engine::commits::recovery::{Consent, Offer, RecoverError, Recovere
 use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::commits::write_error::WriteError;
 use tradewind_engine::fleet::followers::Forgetting;
-use tradewind_engine::protection::older_nodes::NodesTooOld;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::{Head, Position, SignedHead};
 use tradewind_model::ledger::overrides::Override;
@@ -16,7 +15,7 @@ use tradewind_model::protocol::follow::{Hello, Settled};
 use super::etcd::log::LogEvent;
 use super::expressions::TooLarge;
 use crate::host_claim::HostClaim;
-use crate::indexes::formats::UnknownField;
+use crate::indexes::formats::NodesTooOld;
 use crate::indexes::ports::PortError;
 
 /// A request to the commit driver.
@@ -99,13 +98,9 @@ pub(crate) enum DriverError {
     /// A rule's path expressions exceed the size limit that all rules share; nothing was touched.
     #[error("rule {} was rejected: {}", .0.rule, .0.reason)]
     Expressions(TooLarge),
-    /// A site protects its rules, but some known nodes are too old to apply it; nothing was
-    /// touched.
-    #[error("{0}")]
-    NodesTooOld(NodesTooOld),
     /// Known nodes do not understand a field of a rule; nothing was touched.
     #[error("{0}")]
-    UnknownField(UnknownField),
+    NodesTooOld(NodesTooOld),
     /// A `ready` rule would name a rule without health checks; nothing was touched.
     #[error("{0}")]
     NoHealthCheck(NoHealthCheck),

@@ -363,14 +363,6 @@ fn fleet_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
     let orders = shared.acme.is_some();
     let now = shared.clock.wall();
     problems.extend(fleet_certificates::certificate_problems(names, orders, now));
-
-    // Report connected nodes that are too old for these certificates.
-    let older = shared.fleet.older_nodes.all();
-    let connected = |node: &&NodeId| {
-        shared.fleet.followers().get(node).is_some_and(|follower| follower.stream.is_some())
-    };
-    let older: Vec<&NodeId> = older.iter().filter(connected).collect();
-    problems.extend(fleet_certificates::older_nodes(&older));
     problems
 }
 
@@ -417,7 +409,6 @@ fn uploaded_certificates(shared: &OrchestratorContext) -> Vec<Finding> {
     let exposed = all.iter().filter(|upload| keys.is_exposed(upload));
     let exposed: Vec<&str> = exposed.map(|upload| upload.name()).collect();
     problems.extend(uploads::exposed_problem(&exposed));
-    problems.extend(uploads::older_nodes_problem(&shared.fleet.followers()));
     problems
 }
 

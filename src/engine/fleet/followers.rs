@@ -19,6 +19,7 @@ use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{FeedState, Hello, RejectedRule, Report};
 use tradewind_model::protocol::report_details::{BalancerSettings, NodeLinks};
+use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::ports::NamedPort;
 
 use super::propagation::Propagation;
@@ -149,7 +150,11 @@ impl Gate {
 
 impl Followers {
     /// Restores a node that was known before the orchestrator started.
-    pub fn remember(&mut self, hello: Hello) {
+    ///
+    /// A stored hello may have a format below `LOWEST_RULE_FORMAT`. It is read as that format,
+    /// because the node cannot reconnect with a lower one.
+    pub fn remember(&mut self, mut hello: Hello) {
+        hello.rule_format = hello.rule_format.max(LOWEST_RULE_FORMAT);
         if self.known.len() < limits::FOLLOWERS {
             let node = hello.node.clone();
             self.known.entry(node).or_insert_with(|| Follower::new(hello));

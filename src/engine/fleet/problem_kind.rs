@@ -82,7 +82,6 @@ words! {
 
         // Readiness and maintenance
         NotReady = "not_ready",
-        DrainIgnored = "drain_ignored",
         DrainWithoutEffect = "drain_without_effect",
         AllRegionsDrained = "all_regions_drained",
         ReadyRuleIgnored = "ready_rule_ignored",
@@ -91,8 +90,6 @@ words! {
         Maintenance = "maintenance",
 
         // Rules and sync
-        HostClosed = "host_closed",
-        HostOpen = "host_open",
         RuleNeverMatches = "rule_never_matches",
         RuleUnsafe = "rule_unsafe",
         UpgradeChangesRule = "upgrade_changes_rule",
@@ -105,7 +102,6 @@ words! {
         PortUnknown = "port_unknown",
         PortConflict = "port_conflict",
         AuthServiceProtected = "auth_service_protected",
-        JwtOlderRelease = "jwt_older_release",
         ApprovalsByUrl = "approvals_by_url",
         RuleConflict = "rule_conflict",
         Archived = "archived",
@@ -124,7 +120,6 @@ words! {
         CertificatesOfFormerCa = "certificates_of_former_ca",
         CertificateDisplaced = "certificate_displaced",
         CertificatesExposed = "certificates_exposed",
-        CertificatesNotServed = "certificates_not_served",
         AcmeAccount = "acme_account",
         AcmeDiffers = "acme_differs",
         CertificatesSkipped = "certificates_skipped",

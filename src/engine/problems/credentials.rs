@@ -38,9 +38,7 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
 /// Returns a notice if nodes would still send the cluster token to peers, although all nodes accept
 /// signatures.
 pub fn peer_auth_problem(nodes: &Followers) -> Option<Finding> {
-    let modes = || nodes.iter().map(|node| node.hello.peer_auth.as_str());
-    let sends_token = |mode| mode == "compatible";
-    if !modes().any(sends_token) || modes().any(str::is_empty) {
+    if !nodes.iter().any(|node| node.hello.peer_auth == "compatible") {
         return None;
     }
 
@@ -57,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recommends_signed_auth_once_all_nodes_support_it() {
+    fn recommends_signed_auth_while_any_node_sends_token() {
         let problem = |modes: &[&str]| {
             let mut nodes = Followers::default();
             for (number, mode) in modes.iter().enumerate() {
@@ -67,7 +65,6 @@ mod tests {
             peer_auth_problem(&nodes).map(|problem| problem.next)
         };
         assert_eq!(problem(&["signed", "none", "compatible-by-choice"]), None);
-        assert_eq!(problem(&["compatible", ""]), None, "an older node needs the token");
         assert!(problem(&["compatible", "signed"]).unwrap().contains("--peer-auth signed"));
     }
 

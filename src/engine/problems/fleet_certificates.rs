@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::certificate::{CA_UNAVAILABLE, FleetCertificate, ManagedName};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::expiry::is_imminent;
@@ -106,20 +105,6 @@ pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Finding> {
     let next =
         "tradewind certificate list; after fixing the cause, run tradewind certificate add NAME";
     Some(Finding::new(Severity::Notice, ProblemKind::CertificatesSkipped, text, next.to_owned()))
-}
-
-/// Warns about nodes of earlier releases, which neither answer ACME challenges for the fleet's
-/// names nor serve their certificates.
-pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
-    if nodes.is_empty() {
-        return None;
-    }
-
-    let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
-    let at = named(&names, "nodes");
-    let text = format!("the fleet's certificates are not served on {at} (release too old)");
-    let next = "upgrade these nodes".to_owned();
-    Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }
 
 /// The problem of names that have no certificate because the CA is down.

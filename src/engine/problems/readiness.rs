@@ -9,7 +9,7 @@ use std::time::Duration;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::protocol::follow::Hello;
-use tradewind_model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMAT};
+use tradewind_model::readiness::{Drain, NotReady, NotReadyCause};
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::text::suggested_command::SuggestedCommand;
@@ -193,37 +193,22 @@ pub fn drain_problems(
     ready: &[ReadyRule],
     followers: &Followers,
 ) -> Vec<Finding> {
+    // Report nodes without a `ready` rule.
     let mut problems = Vec::new();
     for drained in drains {
         let region = &drained.drain.region;
-        let nodes = || running(followers).filter(|node| drained.is(&node.region));
-        let mut add = |severity, kind, text, next: &str| {
-            let problem = Finding::new(severity, kind, text, next.to_owned());
-            problems.push(problem.with_region(region.clone()));
-        };
-
-        // Report nodes whose release ignores drains.
-        if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
-            let text = format!(
-                "region {region} is drained, but the release on {older} does not support drains or \
-                 ready rules; other rules answer health checks on these nodes, so they may still \
-                 receive traffic"
-            );
-            let next = "upgrade these nodes, or remove their addresses from DNS manually";
-            add(Severity::Error, ProblemKind::DrainIgnored, text, next);
-        }
-
-        // Report nodes without a `ready` rule.
+        let nodes = running(followers).filter(|node| drained.is(&node.region));
         let lacks_rule = |node: &&Hello| !ready.iter().any(|rule| selects(&rule.nodes, node));
-        if let Some(lacking) = names(nodes().filter(lacks_rule)) {
-            let text = format!(
-                "region {region} is drained, but no ready rule applies at {lacking}, so the drain \
-                 does not divert any traffic"
-            );
-            let next = "add a ready rule, and point your DNS or BGP health checks at it (see \
-                docs/reference/rules.md#ready)";
-            add(Severity::Warning, ProblemKind::DrainWithoutEffect, text, next);
-        }
+        let Some(lacking) = names(nodes.filter(lacks_rule)) else { continue };
+
+        let text = format!(
+            "region {region} is drained, but no ready rule applies at {lacking}, so the drain \
+             does not divert any traffic"
+        );
+        let next = "add a ready rule, and point your DNS or BGP health checks at it (see \
+                    docs/reference/rules.md#ready)";
+        let problem = Finding::new(Severity::Warning, ProblemKind::DrainWithoutEffect, text, next);
+        problems.push(problem.with_region(region.clone()));
     }
 
     // Warn if no region is left in service.

@@ -79,11 +79,9 @@ fn obstacles(
     // Find the nodes that need a relay for this rule.
     let needs_relay = |node: &&Follower| {
         let hello = &node.hello;
-        // Skip releases without relays. They reject the rule, which is reported separately.
-        let knows_relays = !hello.relay_address.is_empty();
         let is_selected = written.nodes.selects(&hello.region, &hello.labels)
             && RegionPreference::allows(&written.preferences, &hello.region, region);
-        knows_relays && is_selected && !node.shut_down && hello.region != region
+        is_selected && !node.shut_down && hello.region != region
     };
 
     // Every relay has a certificate. If one has not shown it, as in the demo, then the nodes do not

@@ -9,13 +9,9 @@ use tradewind_model::reports::expiry::{is_ending, is_imminent};
 use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::expiry::{expires, expiry_problem};
-use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, NextStep, named};
 use crate::fleet::problem_kind::ProblemKind;
-
-/// The first rule format whose nodes serve uploaded certificates.
-const FIRST_FORMAT: u32 = 6;
 
 /// The precedence of a certificate, as `(is not self-signed, expiry)`. Nodes serve the valid
 /// certificate with the highest rank for a name.
@@ -143,21 +139,6 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
         text,
         NextStep::advise(next, "tradewind certificate list"),
     ))
-}
-
-/// Warns about connected nodes of earlier releases, which ignore uploaded certificates.
-pub fn older_nodes_problem(followers: &Followers) -> Option<Finding> {
-    let connected = followers.iter().filter(|node| node.stream.is_some());
-    let older = connected.filter(|node| node.hello.rule_format < FIRST_FORMAT);
-    let names: Vec<&str> = older.map(|node| node.hello.node.as_str()).collect();
-    if names.is_empty() {
-        return None;
-    }
-
-    let at = named(&names, "nodes");
-    let text = format!("uploaded certificates are not served on {at} (release too old)");
-    let next = "upgrade these nodes".to_owned();
-    Some(Finding::new(Severity::Warning, ProblemKind::CertificatesNotServed, text, next))
 }
 
 #[cfg(test)]

@@ -4,8 +4,6 @@
 //! extracts them from the rules' bytes. Whether a request is let in is decided in `proxy`.
 
 pub mod auth_services;
-pub mod older_jwt;
-pub mod older_nodes;
 pub mod order;
 pub mod scope;
 pub mod warnings;

@@ -1,17 +1,16 @@
-//! Claims about the order of changes, warnings, and nodes of earlier releases.
+//! Claims about the order of changes, warnings, and the scope of sites.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::protocol::follow::{Hello, RejectedRule, Report};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::Hello;
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind, RuleChange};
 use tradewind_model::rule::{HostPattern, NodeSelector};
-use tradewind_model::samples::{at, hello, report};
+use tradewind_model::samples::hello;
 
 use super::host_index::HostIndex;
-use super::older_nodes::{Held, open_hosts};
 use super::order::prerequisites;
 use super::scope::{Scope, ServedHosts, SiteIndex};
 use super::warnings::{applies_nowhere, removed_protection, unenforced_protection};
@@ -32,7 +31,7 @@ fn rule(hosts: &str) -> Outline {
 fn protected(hosts: &str, users: &'static str) -> Outline {
     let (kind, settings) = (ProtectionKind::Authentication, Bytes::from(users));
     let protections = vec![Protection { kind, when: Vec::new(), settings }];
-    Outline { protections, format: 1, ..rule(hosts) }
+    Outline { protections, ..rule(hosts) }
 }
 
 fn site(hosts: &str) -> Outline {
@@ -46,24 +45,6 @@ fn only_in(region: &str, outline: Outline) -> Outline {
 
 fn change(name: &str, before: Option<Outline>, after: Option<Outline>) -> RuleChange {
     RuleChange { id: id(name), before, after }
-}
-
-/// Nodes in the region `fra`, with their formats and the rules that they reject.
-fn fleet(nodes: &[(&str, u32, &[&str])]) -> Followers {
-    let mut followers = Followers::default();
-    for (name, rule_format, rejected) in nodes {
-        let hello = Hello { rule_format: *rule_format, region: "fra".to_owned(), ..hello(name) };
-        let node = hello.node.clone();
-        let (stream, _) = followers.hello(hello, Moment::START).unwrap();
-        let reject = |rule: &&str| RejectedRule {
-            id: id(rule),
-            version: Version::FIRST,
-            why: String::new(),
-        };
-        let report = Report { rejected: rejected.iter().map(reject).collect(), ..report(1) };
-        followers.report(&node, stream, report, at(1), Moment::START);
-    }
-    followers
 }
 
 #[test]
@@ -135,44 +116,13 @@ fn warns_when_change_removes_authentication_from_host() {
 
 #[test]
 fn detects_protection_that_applies_to_no_node() {
-    let nodes = fleet(&[("n1", 2, &[])]);
+    let mut nodes = Followers::default();
+    nodes.hello(Hello { region: "fra".to_owned(), ..hello("n1") }, Moment::START);
+
     assert!(applies_nowhere(&only_in("iad", site("a")), &nodes).is_some());
     assert_eq!(applies_nowhere(&only_in("FRA", site("a")), &nodes), None);
     assert_eq!(applies_nowhere(&only_in("iad", rule("a")), &nodes), None);
     assert_eq!(applies_nowhere(&only_in("iad", site("a")), &Followers::default()), None);
-}
-
-#[test]
-fn reports_hosts_left_unprotected_on_old_nodes() {
-    let held = [
-        ("headers", Outline { is_site: true, format: 1, ..rule("shop") }),
-        ("staff", site("shop wiki")),
-        ("blog", protected("blog", "anna")),
-        ("far", only_in("iad", site("far"))),
-    ];
-    let held = (0..).zip(held).map(|(at, (name, outline))| Held {
-        id: id(name),
-        created: WallTime(at),
-        outline,
-    });
-    let held: Vec<Held> = held.collect();
-
-    let open = |node: (&str, u32, &[&str])| {
-        let problems = open_hosts(&held.iter().collect::<Vec<_>>(), &fleet(&[node]));
-        problems.into_iter().map(|problem| problem.text()).collect::<Vec<_>>()
-    };
-    let hosts = |texts: Vec<String>| {
-        texts.iter().map(|text| text.split(' ').next().unwrap()).collect::<Vec<_>>().join(" ")
-    };
-
-    assert_eq!(hosts(open(("n0", 0, &[]))), "blog shop wiki");
-    assert_eq!(hosts(open(("n1", 1, &["blog"]))), "blog shop");
-    assert_eq!(hosts(open(("n1", 1, &["headers"]))), "", "the second site applies then");
-    assert_eq!(hosts(open(("n2", 2, &["blog"]))), "", "it answers 503");
-
-    let text = "shop is unprotected on n1: the authentication of site staff is not enforced \
-                because the older release applies only the older site headers";
-    assert_eq!(open(("n1", 1, &[])), [text]);
 }
 
 fn scope(outline: Outline) -> Scope {

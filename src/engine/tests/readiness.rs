@@ -14,11 +14,11 @@ fn id(text: &str) -> RuleId {
     RuleId::parse(text).unwrap()
 }
 
-/// Nodes with these rule formats. A node's region is its name without the digit.
-fn fleet(nodes: &[(&str, u32)]) -> Followers {
+/// Nodes with these names. A node's region is its name without the digit.
+fn fleet(nodes: &[&str]) -> Followers {
     let mut followers = Followers::default();
-    for (name, rule_format) in nodes.iter().copied() {
-        followers.hello(Hello { region: name[..3].to_owned(), rule_format, ..hello(name) }, NOW);
+    for name in nodes {
+        followers.hello(Hello { region: name[..3].to_owned(), ..hello(name) }, NOW);
     }
     followers
 }
@@ -81,7 +81,7 @@ fn drain_notice_shows_remaining_request_rate() {
             TrafficSummary { total: Requests { answered, failed: 0 }, ..Default::default() };
         traffic.add_summary(&NodeId::parse("sin1").unwrap(), "sin", &summary, NOW);
         let overview = Overview::of_rules(&traffic, &Rules::new(), later);
-        let followers = fleet(&[("sin1", READINESS_FORMAT), (silent, READINESS_FORMAT)]);
+        let followers = fleet(&["sin1", silent]);
         let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, later);
 
         let notices =
@@ -97,25 +97,24 @@ fn drain_notice_shows_remaining_request_rate() {
 
 #[test]
 fn reports_drain_that_cannot_move_all_clients() {
-    let kinds = |drains: &[&str], ready: &[ReadyRule], formats: [u32; 2]| -> Vec<&str> {
+    let kinds = |drains: &[&str], ready: &[ReadyRule]| -> Vec<&str> {
         let drains: Vec<DrainedRegion> = drains.iter().copied().map(drained).collect();
-        let followers = fleet(&[("fra1", formats[0]), ("sin1", formats[1])]);
+        let followers = fleet(&["fra1", "sin1"]);
         drain_problems(&drains, ready, &followers)
             .iter()
             .map(|problem| problem.kind.as_str())
             .collect()
     };
-    assert!(kinds(&[], &[], [4, 4]).is_empty());
-    assert!(kinds(&["SIN"], &[ready(&["sin"])], [4, 5]).is_empty());
-    assert_eq!(kinds(&["sin"], &[ready(&[])], [5, 4]), ["drain_ignored"]);
-    assert_eq!(kinds(&["sin"], &[], [5, 5]), ["drain_without_effect"]);
-    assert_eq!(kinds(&["sin"], &[ready(&["fra"])], [5, 5]), ["drain_without_effect"]);
-    assert_eq!(kinds(&["fra", "sin"], &[ready(&[])], [5, 5]), ["all_regions_drained"]);
+    assert!(kinds(&[], &[]).is_empty());
+    assert!(kinds(&["SIN"], &[ready(&["sin"])]).is_empty());
+    assert_eq!(kinds(&["sin"], &[]), ["drain_without_effect"]);
+    assert_eq!(kinds(&["sin"], &[ready(&["fra"])]), ["drain_without_effect"]);
+    assert_eq!(kinds(&["fra", "sin"], &[ready(&[])]), ["all_regions_drained"]);
 }
 
 #[test]
 fn warns_when_readiness_depends_on_unusable_rule() {
-    let followers = fleet(&[("fra1", 5), ("sin1", 5)]);
+    let followers = fleet(&["fra1", "sin1"]);
     let warning = |ready_in: &[&str], shop: Option<(&[&str], bool)>| {
         let required = |_: &RuleId| {
             let (regions, has_health_check) = shop?;

@@ -199,13 +199,9 @@ fn missing_relay_warning_requires_node_outside_region() {
     assert_one(&warnings(&everywhere, &followers, &none), &["fra1 cannot", "has no relay"]);
     assert!(warnings(&[written("shop", "sin", &["sin"])], &followers, &none).is_empty());
 
-    for nodes in [
-        &[("sin1", "none"), ("sin2", "none")][..],
-        &[("fra1", "none"), ("sin1", RELAY)],
-        // A release without relays.
-        &[("fra1", ""), ("sin1", "none")],
-        &[],
-    ] {
+    for nodes in
+        [&[("sin1", "none"), ("sin2", "none")][..], &[("fra1", "none"), ("sin1", RELAY)], &[]]
+    {
         assert!(warnings(&everywhere, &fleet(nodes), &none).is_empty(), "{nodes:?}");
     }
 

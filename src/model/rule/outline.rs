@@ -32,8 +32,6 @@ pub struct Outline {
     pub is_site: bool,
     /// Whether the rule has `limits`.
     pub has_limits: bool,
-    /// Whether the rule has a `cache` filter.
-    pub has_cache: bool,
     /// The rule's filters that refuse requests.
     pub protections: Vec<Protection>,
     /// The rules whose targets serve as this rule's auth services.
@@ -43,8 +41,6 @@ pub struct Outline {
     pub auth_rules_of_all_urls: Vec<RuleId>,
     /// The lowest rule format that supports all fields of the rule.
     pub format: u32,
-    /// A claim in `jwt.claims` that earlier releases compare differently, if there is one.
-    pub newer_claim: Option<String>,
 }
 
 /// A filter that refuses requests.
@@ -185,10 +181,4 @@ impl RuleChange {
 /// Formats a host pattern for messages. `None` becomes "every host".
 pub fn host_text(pattern: Option<&HostPattern>) -> String {
     pattern.map_or_else(|| "every host".to_owned(), HostPattern::text)
-}
-
-/// Whether earlier releases compare this JWT claim differently: `scope`, `scp` and nested claims. A
-/// URL such as Auth0's `https://example.com/roles` names a top-level claim despite its dots.
-pub fn is_compared_differently(claim: &str) -> bool {
-    matches!(claim, "scope" | "scp") || claim.contains('.') && !claim.contains("://")
 }

@@ -16,6 +16,7 @@ use tradewind_engine::protection::warnings::{Warning, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::WallTime;
+use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
@@ -142,8 +143,9 @@ fn warnings(writes: &[&OverrideWrite], all: &[OverrideWrite], set: &RuleSet) -> 
         Some((change.id.clone(), auth_service_warning(change.after.as_ref()?, outline_of)?))
     }));
 
-    // Warn once for the whole write that older nodes may not enforce the new protection.
-    let protecting = changes.iter().find(|one| one.after.as_ref().is_some_and(Outline::protects));
+    // Warn once for the whole write if some nodes may not understand a protecting rule.
+    let is_unchecked = |rule: &Outline| rule.protects() && rule.format > LOWEST_RULE_FORMAT;
+    let protecting = changes.iter().find(|one| one.after.as_ref().is_some_and(is_unchecked));
     warnings.extend(protecting.map(|change| (change.id.clone(), UNCHECKED.to_owned())));
     warnings
 }
@@ -152,9 +154,9 @@ fn data(set: &RuleSet, id: &RuleId) -> Option<Bytes> {
     set.effective(id)?.body.data().map(newest)
 }
 
-const UNCHECKED: &str = "no orchestrator has verified that all nodes support the access \
-                         restrictions in this write; nodes running an older release may serve the \
-                         affected hosts unprotected";
+const UNCHECKED: &str = "no orchestrator has verified that all nodes support the fields of this \
+                         rule; a node that does not may return 503 for the requests that the rule \
+                         protects";
 /// Up to this number of writes and overrides, ordering them takes under a millisecond and needs no
 /// `run_blocking`.
 const QUICK_RULES: usize = 200;

@@ -14,7 +14,6 @@ use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::commits::write_memory::Remembered;
 use tradewind_engine::fleet::followers::Forgetting;
-use tradewind_engine::protection::older_nodes::has_older_nodes;
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -31,7 +30,6 @@ use crate::expressions::ExpressionSizes;
 use crate::host_claim::{HostClaim, check_overrides};
 use crate::indexes::formats::check_formats;
 use crate::indexes::ports::{PortIndex, check_names};
-use crate::indexes::protection::ProtectionChanges;
 use crate::records::LedgerRecords;
 use crate::rules_by_host::RulesByHost;
 use crate::shared::OrchestratorContext;
@@ -290,16 +288,9 @@ impl DecisionState {
     ) -> Result<ExpressionSizes, DriverError> {
         if !write.note.is_forced() {
             let checked = check_formats(before, &write.intents, &shared.fleet.followers());
-            checked.map_err(DriverError::UnknownField)?;
+            checked.map_err(DriverError::NodesTooOld)?;
             check_names(before, &write.intents, &shared.fleet.followers())
                 .map_err(DriverError::Port)?;
-
-            let changes = ProtectionChanges::of(before, &write.intents);
-            if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
-                let protection = shared.records.facts().protection;
-                let checked = changes.check_sites(&protection, &shared.fleet.followers());
-                checked.map_err(DriverError::NodesTooOld)?;
-            }
         }
 
         let published = &shared.records.view().ledger;

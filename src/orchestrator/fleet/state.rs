@@ -36,7 +36,6 @@ use super::relays::RelayAnnouncements;
 use super::shared_limits::UsageAggregator;
 use super::summary_order::SummaryOrder;
 use super::traffic_intake::TrafficIntake;
-use crate::indexes::certificate_records::OlderNodes;
 
 /// The nodes, what they report, and what is sent to them besides the ledger.
 pub(crate) struct FleetState {
@@ -48,7 +47,6 @@ pub(crate) struct FleetState {
     pub(crate) fetches: LedgerFetches,
     pub(crate) heartbeats: ReceivedHeartbeats,
     pub(crate) refusals: RefusedNodes,
-    pub(crate) older_nodes: OlderNodes,
     pub(crate) orders: Orders,
     pub(crate) shared_limits: Arc<UsageAggregator>,
     pub(crate) relays: Arc<RelayAnnouncements>,
@@ -75,7 +73,6 @@ impl FleetState {
             fetches: LedgerFetches::default(),
             heartbeats: ReceivedHeartbeats::new(clock),
             refusals: RefusedNodes::default(),
-            older_nodes: OlderNodes::default(),
             orders: Orders::default(),
             shared_limits: Arc::default(),
             relays: Arc::default(),

@@ -1,17 +1,15 @@
 //! An index of the ledger's certificate records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use tradewind_control::wire::certificate_proto::decode;
-use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::certificate::{
     AcmeAccount, CertificateRecord, FleetCertificate, ManagedName, Upload,
 };
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_model::protocol::follow::Report;
 use tradewind_model::record_kind::RecordKind;
 
 use super::ledger_index::LedgerIndex;
@@ -57,30 +55,6 @@ impl HeldName {
     /// Returns when the certificate is due for renewal. 0 means immediately.
     pub(crate) fn renewal(&self) -> WallTime {
         if self.is_from_previous_ca { WallTime(0) } else { self.state.value.renew }
-    }
-}
-
-/// The nodes of earlier releases, which mistake certificate records for rules and reject them.
-#[derive(Debug, Default)]
-pub(crate) struct OlderNodes(Mutex<BTreeSet<NodeId>>);
-
-impl OlderNodes {
-    /// Removes rejected certificate records from a node's report, and remembers whether there were
-    /// any.
-    pub(crate) fn filter_report(&self, node: &NodeId, report: &mut Report) {
-        let before = report.rejected.len();
-        report.rejected.retain(|rejected| rejected.id.kind() != RecordKind::Certificate);
-
-        let mut older = self.0.locked();
-        if report.rejected.len() < before {
-            older.insert(node.clone());
-        } else if !older.is_empty() {
-            older.remove(node);
-        }
-    }
-
-    pub(crate) fn all(&self) -> BTreeSet<NodeId> {
-        self.0.locked().clone()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decides whether a node of an earlier release can safely join with the fleet's current rules.
+//! Decides whether a node with a lower rule format can safely join with the fleet's current rules.
 //!
 //! A node is refused if it would serve a host without its protection (open it) or answer 503 for it
 //! (close it). A node that merely lacks some rules may join.
@@ -7,27 +7,29 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use tradewind_engine::fleet::followers::Followers;
-use tradewind_engine::protection::older_nodes::{FAILS_CLOSED, Held, ignored_sites};
+use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::follow::Hello;
-use tradewind_model::rule::outline::host_text;
+use tradewind_model::release::LOWEST_RULE_FORMAT;
+use tradewind_model::rule::outline::{Outline, host_text};
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
+use super::formats::selects;
 use super::ledger_index::LedgerIndex;
 
-/// The rule versions that an older node could mishandle, by serving a host unprotected or answering
-/// 503 for it. The index stays empty until such a node joins.
+/// The rule versions that a node with a lower format could mishandle, by serving a host unprotected
+/// or answering 503 for it. The index stays empty until such a node joins.
 #[derive(Default)]
 pub(crate) struct JoiningIndex(Mutex<LedgerIndex<Vec<Entry>>>);
 
 struct Entry {
-    held: Held,
-    /// The rule format that the rule's filters require. An older node does not know one of the
-    /// filters, and assumes that it is protection.
+    id: RuleId,
+    outline: Outline,
+    /// The rule format that the rule's filters require. A node with a lower format does not know
+    /// one of the filters, and assumes that it is protection.
     format_of_filters: u32,
-    names_peer: bool,
 }
 
 /// What a node does with the hosts of a rule that it cannot apply.
@@ -52,23 +54,14 @@ impl JoiningIndex {
         // Collect the rule versions that apply at this node. Skip rules that the ledger no longer
         // has, because the index may have missed their deletion.
         let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
-        let entries: Vec<&Entry> =
-            live.flat_map(|(_, versions)| versions).filter(|it| is_for(&it.held, node)).collect();
+        let entries = live.flat_map(|(_, versions)| versions);
+        let entries = entries.filter(|it| selects(&it.outline, node));
 
-        // Find those whose hosts the node would leave unprotected or close.
-        let mut harms: Vec<(&Held, HostEffect)> =
-            entries.iter().filter_map(|it| Some((&it.held, it.harm(node.rule_format)?))).collect();
-        if node.rule_format < FAILS_CLOSED {
-            let rules: Vec<&Held> = entries.iter().map(|it| &it.held).collect();
-            harms.extend(
-                ignored_sites(&rules, node).into_iter().map(|site| (site, HostEffect::Opens)),
-            );
-        }
-
-        // Ignore rules that already apply at an equally old node of the fleet. An operator has
-        // accepted that with `--force`.
-        let (rule, harm) =
-            harms.into_iter().find(|(rule, _)| !members.iter().any(|it| is_for(rule, it)))?;
+        // Find one whose hosts the node would leave unprotected or close. Ignore rules that already
+        // apply at an equally old node of the fleet. An operator has accepted that with `--force`.
+        let (rule, harm) = entries
+            .filter_map(|it| Some((it, it.harm(node.rule_format)?)))
+            .find(|(rule, _)| !members.iter().any(|it| selects(&rule.outline, it)))?;
 
         let host = host_text(rule.outline.hosts.first());
         let effect = match harm {
@@ -86,17 +79,16 @@ impl JoiningIndex {
 
 impl Entry {
     fn harm(&self, format: u32) -> Option<HostEffect> {
-        let outline = &self.held.outline;
+        let outline = &self.outline;
         if format >= outline.format {
             return None;
         }
-        if format >= FAILS_CLOSED && (outline.protects() || format < self.format_of_filters) {
+        if outline.protects() || format < self.format_of_filters {
             return Some(HostEffect::Closes);
         }
 
-        let restricts =
-            outline.protects() || self.names_peer || outline.is_site && outline.has_limits;
-        restricts.then_some(HostEffect::Opens)
+        // A node that rejects a site serves the site's rules without its limits.
+        (outline.is_site && outline.has_limits).then_some(HostEffect::Opens)
     }
 }
 
@@ -107,10 +99,6 @@ pub(crate) fn members_as_old_as(node: &Hello, followers: &Followers) -> Vec<Hell
         followers.iter().map(|it| &it.hello).filter(|it| it.rule_format <= node.rule_format);
     let distinct: BTreeMap<_, &Hello> = older.map(|it| ((&it.region, &it.labels), it)).collect();
     distinct.into_values().cloned().collect()
-}
-
-fn is_for(rule: &Held, node: &Hello) -> bool {
-    rule.outline.nodes.selects(&node.region, &node.labels)
 }
 
 fn entries_of(record: &Record) -> Option<Vec<Entry>> {
@@ -124,16 +112,14 @@ fn entries_of(record: &Record) -> Option<Vec<Entry>> {
     (!entries.is_empty()).then_some(entries)
 }
 
-/// Reads one version of a rule. Returns `None` if it could not make an older node serve a host
+/// Reads one version of a rule. Returns `None` if it could not make any node serve a host
 /// unprotected or answer 503.
 fn version_entry(record: &Record, version: &RuleVersion) -> Option<Entry> {
     let format_of_filters = version.format_of_closing_filters();
-    let names_peer = version.names_peer();
-    if format_of_filters <= FAILS_CLOSED && !names_peer && !version.is_site && !version.protects {
+    if format_of_filters == LOWEST_RULE_FORMAT && !version.is_site && !version.protects {
         return None;
     }
 
-    let outline = version.outline()?;
-    let held = Held { id: record.id.clone(), created: record.created, outline };
-    Some(Entry { held, format_of_filters, names_peer })
+    let outline = version.outline().filter(|it| it.format > LOWEST_RULE_FORMAT)?;
+    Some(Entry { id: record.id.clone(), outline, format_of_filters })
 }

@@ -20,10 +20,6 @@ use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
 use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::older_jwt::refused_tokens;
-use tradewind_engine::protection::older_nodes::{
-    Held, NodesTooOld, check_sites, closed_hosts, open_hosts,
-};
 use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{
     FilterComparison, Loss, Warning, applies_nowhere, lost_protection, removed_protection,
@@ -51,9 +47,9 @@ pub(crate) struct ProtectionIndex(pub(super) OrdMap<RuleId, Arc<Entry>>);
 /// A rule that, in at least one of its versions, has protection or is a site.
 pub(super) struct Entry {
     /// The active version. During a rollout, this is the old version.
-    settled: Option<Held>,
+    settled: Option<IndexedVersion>,
     /// The version that is being rolled out.
-    next: Option<Held>,
+    next: Option<IndexedVersion>,
     /// Whether `next` has protection that `settled` lacks.
     is_tightened: bool,
     /// Whether the rule's newest version has `forwardAuth.remember` without `rememberBy`.
@@ -62,6 +58,12 @@ pub(super) struct Entry {
     authorities: Vec<Authorities>,
     /// The change that made one of the rule's protecting filters optional, and when it happened.
     opened: Option<Box<(RuleChange, WallTime)>>,
+}
+
+/// One version of a protecting rule, or of any site, in the ledger.
+struct IndexedVersion {
+    id: RuleId,
+    outline: Outline,
 }
 
 /// The changes of a write that involve protection or sites.
@@ -100,16 +102,9 @@ impl ProtectionIndex {
         warnings
     }
 
-    /// Reports problems such as hosts that nodes of earlier releases leave unprotected, and
-    /// protection that applies at no node.
+    /// Reports approvals that are remembered by URL, and protection that applies at no node.
     pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
-        let versions = self.0.values().flat_map(|entry| entry.settled.iter().chain(&entry.next));
-        let versions = Vec::from_iter(versions);
-
-        let mut problems = open_hosts(&versions, followers);
-        problems.extend(closed_hosts(&versions, followers));
-        problems.extend(refused_tokens(self.0.values().filter_map(|it| it.newest()), followers));
-        problems.extend(self.approvals_by_url());
+        let mut problems = Vec::from_iter(self.approvals_by_url());
         problems.extend(self.unused_protection(followers));
         problems
     }
@@ -121,7 +116,7 @@ impl ProtectionIndex {
         let mut used = BTreeSet::new();
         let mut problems = Vec::new();
 
-        for Held { id, outline, .. } in self.0.values().filter_map(|entry| entry.newest()) {
+        for IndexedVersion { id, outline } in self.0.values().filter_map(|entry| entry.newest()) {
             let selector = (&outline.nodes.regions, &outline.nodes.labels);
             if !outline.protects() || used.contains(&selector) {
                 continue;
@@ -173,7 +168,7 @@ impl ProtectionIndex {
     }
 
     /// Returns a notice about rules whose `forwardAuth.remember` reuses an approval only for the
-    /// same URL. Before 0.2.0, an approval applied to all paths.
+    /// same URL.
     fn approvals_by_url(&self) -> Option<Finding> {
         let rules = self.0.values().filter(|entry| entry.remembers_by_url);
         let ids: Vec<&str> = rules.filter_map(|entry| Some(entry.newest()?.id.as_str())).collect();
@@ -193,7 +188,7 @@ impl ProtectionIndex {
     /// Sites that protect the sign-in page of their own auth service.
     pub(crate) fn protected_auth_services(&self, ledger: &Ledger) -> Vec<Finding> {
         let outline_of = |id: &RuleId| RuleVersion::newest(held_data(ledger, id)?).outline();
-        let problem = |Held { id, outline, .. }: &Held| {
+        let problem = |IndexedVersion { id, outline }: &IndexedVersion| {
             let text = format!("site {id}: {}", protected_auth_service(outline, outline_of)?);
             let problem = Finding::new(
                 Severity::Warning,
@@ -212,7 +207,7 @@ impl ProtectionIndex {
     fn ahead_of_rollouts(&self, ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
         // Find the rollouts that add protection, and that this write does not end.
         let tightened = self.0.values().filter(|entry| entry.is_tightened);
-        let mut staged: BTreeMap<&RuleId, &Held> = tightened
+        let mut staged: BTreeMap<&RuleId, &IndexedVersion> = tightened
             .filter_map(|entry| entry.next.as_ref())
             .map(|next| (&next.id, next))
             .collect();
@@ -235,7 +230,7 @@ impl ProtectionIndex {
             let is_changed = held_data(ledger, &intent.id) != Some(data);
             let rule =
                 RuleVersion::newest(data).outline().filter(|rule| is_changed && !rule.is_site)?;
-            let Held { id, outline, .. } = *by_host.overlapping_rule(&rule).first()?;
+            let IndexedVersion { id, outline } = *by_host.overlapping_rule(&rule).first()?;
 
             let text = format!(
                 "this change is active on all nodes, but the {} of {} {id} is still being rolled \
@@ -255,37 +250,6 @@ impl ProtectionChanges {
     pub(crate) fn of(ledger: &Ledger, intents: &[Intent]) -> ProtectionChanges {
         let changes = intents.iter().filter_map(|intent| protection_change(ledger, intent));
         ProtectionChanges { changes: changes.collect() }
-    }
-
-    /// Whether a site is written.
-    pub(crate) fn has_sites(&self) -> bool {
-        self.changes.iter().any(|change| change.after.as_ref().is_some_and(|after| after.is_site))
-    }
-
-    /// Checks that no node would ignore a protecting site after this write. Nodes of earlier
-    /// releases apply only the oldest site of a host.
-    pub(crate) fn check_sites(
-        &self,
-        protection: &ProtectionIndex,
-        followers: &Followers,
-    ) -> Result<(), NodesTooOld> {
-        let newest = protection.0.values().filter_map(|entry| entry.newest());
-        let mut after: BTreeMap<&RuleId, &Held> = newest.map(|held| (&held.id, held)).collect();
-        let before: Vec<&Held> = after.values().copied().filter(|it| it.outline.is_site).collect();
-
-        let mut written = Vec::new();
-        for RuleChange { id, after: outline, .. } in &self.changes {
-            // Keep the creation time of an existing site, and treat a new site as the youngest.
-            let created = after.remove(id).map_or(WallTime(u64::MAX), |held| held.created);
-            written.extend(outline.clone().map(|outline| Held {
-                id: id.clone(),
-                created,
-                outline,
-            }));
-        }
-
-        let after = after.into_values().chain(&written).filter(|held| held.outline.is_site);
-        check_sites(&before, &after.collect::<Vec<_>>(), followers)
     }
 
     /// Warnings about written sites that protect the sign-in page of their own auth service.
@@ -311,7 +275,7 @@ impl ProtectionChanges {
 }
 
 impl Entry {
-    fn newest(&self) -> Option<&Held> {
+    fn newest(&self) -> Option<&IndexedVersion> {
         self.next.as_ref().or(self.settled.as_ref())
     }
 
@@ -339,7 +303,7 @@ impl Entry {
         let before = rule.settled.as_ref().and_then(RuleVersion::outline);
         let after = rule.next.as_ref().and_then(RuleVersion::outline);
         let change = RuleChange { id: record.id.clone(), before, after };
-        let held = |outline| Held { id: record.id.clone(), created: record.created, outline };
+        let indexed = |outline| IndexedVersion { id: record.id.clone(), outline };
 
         Some(Entry {
             opened: last.and_then(|last| {
@@ -353,8 +317,8 @@ impl Entry {
                 .iter()
                 .map(|it| expiry_by_subject(it))
                 .collect(),
-            settled: change.before.map(held),
-            next: change.after.map(held),
+            settled: change.before.map(indexed),
+            next: change.after.map(indexed),
         })
     }
 }

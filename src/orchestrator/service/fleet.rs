@@ -201,8 +201,7 @@ pub(crate) async fn drain(
     }
 }
 
-/// Returns the stream on which to send a drain order. Fails if the node is not connected, or is too
-/// old for such orders.
+/// Returns the stream on which to send a drain order. Fails if the node is not connected.
 fn stream_for_orders(
     fleet: &FleetState,
     node: &NodeId,
@@ -210,27 +209,15 @@ fn stream_for_orders(
 ) -> Result<StreamId, Status> {
     let followers = fleet.followers();
     let follower = followers.get(node).ok_or_else(|| status::no_node(node))?;
-    let at_node = || {
+
+    follower.stream.ok_or_else(|| {
+        let why = format!("node {node} is not connected to this orchestrator");
         let command = if draining { "drain" } else { "undrain" };
         let flag = if keep { " --keep" } else { "" };
-        format!("use the node's peer port: tradewind {command} {node}{flag} --node {node}")
-    };
-
-    match follower.stream {
-        None => {
-            let why = format!("node {node} is not connected to this orchestrator");
-            Err(status::not_at_node(node, &why, &at_node()))
-        }
-        Some(_) if !follower.hello.takes_drain_order => {
-            let release = &follower.hello.program_version;
-            let why = format!(
-                "node {node} runs release {release}, which cannot be drained or undrained through \
-                 the orchestrator"
-            );
-            Err(status::not_at_node(node, &why, &at_node()))
-        }
-        Some(stream) => Ok(stream),
-    }
+        let next =
+            format!("use the node's peer port: tradewind {command} {node}{flag} --node {node}");
+        status::not_at_node(node, &why, &next)
+    })
 }
 
 pub(super) fn read_node(name: &str) -> Result<NodeId, Status> {

@@ -20,8 +20,6 @@ use super::token_limits::holder_name;
 use crate::certificates::replacement::{Exposed, replace_all};
 use crate::identity::LOCAL;
 
-/// The rule format of the first release whose nodes know the issuers of tokens, and `revoke --drain`.
-const REVOCATION_FORMAT: u32 = 7;
 /// The maximum number of suggestions for an unknown name.
 const MAX_SIMILAR_NAMES: usize = 10;
 
@@ -48,11 +46,7 @@ impl Identities {
         let mut tokens = self.tokens();
         let mut response = self.known_names(&tokens).look_up(&node);
 
-        // Note whether the holder has issued tokens, and keep only the tokens that are still in
-        // effect.
-        let derives = |token: &TokenRecord| token.identity.issuers.iter().any(|it| it.name == name);
-        let has_delegated =
-            tokens.iter().any(|it| derives(it) && self.token_state(it) != TokenState::Expired);
+        // Keep only the tokens that are still in effect.
         tokens.retain(|it| matches!(self.token_state(it), TokenState::Valid | TokenState::Used));
 
         // Write the revocation, for both a node and a person of this name.
@@ -61,11 +55,12 @@ impl Identities {
         // Also revoke the signing key of each token that derives from this holder. A write at a
         // node is signed without naming the token's issuers, so revoking the name would not stop
         // it.
+        let derives = |token: &TokenRecord| token.identity.issuers.iter().any(|it| it.name == name);
         let writer_keys = tokens.iter().filter(|it| derives(it)).filter_map(|it| it.writer_key);
         marks.extend(writer_keys.filter_map(|key| revocation_of_writer(&key)));
 
         if request.drain {
-            response.drained = self.connected(|it| it.node == node && is_current(it));
+            response.drained = self.connected(|it| it.node == node);
         }
         self.mark(marks, &format!("revoked {name}"), author).await?;
 
@@ -73,11 +68,6 @@ impl Identities {
         tokens.retain(|token| token.issuer == name || derives(token));
         tokens.retain(|token| token.identity.name != name || token.is_of_group());
         response.made = tokens.iter().map(|it| token_message(it, self.token_state(it))).collect();
-        if has_delegated {
-            let followers = self.fleet.followers();
-            let older = followers.iter().map(|node| &node.hello).filter(|it| !is_current(it));
-            response.older_nodes = older.map(|hello| hello.node.to_string()).collect();
-        }
 
         if response.is_node {
             (response.certificates, response.uploads) =
@@ -103,8 +93,7 @@ impl Identities {
             return Ok(RevokeGroupResponse { nodes, ..RevokeGroupResponse::default() });
         }
 
-        let drained =
-            self.connected(|node| request.drain && node.is_in(&group) && is_current(node));
+        let drained = if request.drain { nodes } else { 0 };
         let marks = with_drain(group.revocation(), request.drain);
         self.mark(marks, &format!("revoked group {group}"), author).await?;
 
@@ -202,8 +191,4 @@ impl KnownNames {
 fn with_drain(revocation: Option<RuleId>, drain: bool) -> Vec<RuleId> {
     let drain = if drain { revocation.as_ref().and_then(drain_with) } else { None };
     revocation.into_iter().chain(drain).collect()
-}
-
-fn is_current(node: &Hello) -> bool {
-    node.rule_format >= REVOCATION_FORMAT
 }

@@ -76,10 +76,6 @@ struct NodeStream {
     stream: StreamId,
     /// The head of the node's ledger according to its hello, or `None` if it has no ledger.
     head: Option<SignedHead>,
-    /// Whether the node's release supports fleet-wide rate limits.
-    shares_limits: bool,
-    /// Whether the node's release can use relays.
-    takes_relays: bool,
     /// Whether the node has a cache, and so can use other nodes as its cache parents.
     takes_parents: bool,
     /// Whether the node joined with the token of a node group.
@@ -88,8 +84,8 @@ struct NodeStream {
     here: Option<IpAddr>,
     /// The head of the ledger that was requested from the node, until that ledger arrives.
     fetching: Mutex<Option<Head>>,
-    /// The node's positions in the purge logs, from its latest report. `None` before the first
-    /// report, and for releases without a cache.
+    /// The node's positions in the purge logs, from its latest report. `None` if that report has
+    /// none, or before the first report.
     purge_positions: watch::Sender<Option<PurgePositions>>,
 }
 
@@ -253,11 +249,13 @@ impl NodeStream {
             seen.map_err(|_| Status::unavailable("the orchestrator is shutting down"))?;
         }
 
+        too_old::check_release(shared, &hello, is_certified, out).await?;
+
         // Refuse a node that is too old for the rules, unless this orchestrator may have lost data.
         // In that case it cannot recognise its members, and needs their rules.
         let is_fenced = shared.records.view().fence.is_some();
         if !is_fenced && !has_unknown_commits {
-            too_old::check(shared, &hello, is_certified, out).await?;
+            too_old::check_rules(shared, &hello, is_certified, out).await?;
         }
 
         // Register the stream here and with the other orchestrators.
@@ -278,8 +276,6 @@ impl NodeStream {
             region: hello.region.clone(),
             stream,
             head,
-            shares_limits: hello.rule_format > 0,
-            takes_relays: !hello.relay_address.is_empty(),
             takes_parents: hello.caches,
             is_in_group: hello.group().is_some(),
             here,
@@ -302,7 +298,7 @@ impl NodeStream {
         let key = hello.key;
         let is_fenced = shared.records.view().fence.is_some();
         // Give an author certificate only to a node that may write rules. Without one, its writes
-        // are refused by every release.
+        // are refused.
         let is_author = hello.may_write_rules();
 
         let news = is_new.then(|| Box::new(hello));
@@ -347,14 +343,7 @@ impl NodeStream {
 /// by the links of all later key rotations.
 fn trusted_key(trust: &Trust, hello: &Hello, is_certified: bool) -> PublicKey {
     let keys = trust.keys();
-    let links = trust.links();
-
-    // Earlier releases do not name the key. It is inferred from the number of rotations that the
-    // node has followed, or from the signer of its head.
-    let by_link =
-        || links.iter().find(|link| link.serial == hello.link_serial).map(|link| link.new);
-    let by_head = || hello.head.map(|signed| signed.key);
-    let claimed = hello.trusted_key.or_else(by_link).or_else(by_head);
+    let claimed = hello.trusted_key.or_else(|| hello.head.map(|signed| signed.key));
 
     // Without a known key, a certified node gets the newest one. Any other node starts with the
     // first key, from which the fleet's id derives.

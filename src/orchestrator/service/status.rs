@@ -111,9 +111,7 @@ pub(super) fn failed(error: &DriverError) -> Status {
         DriverError::Expressions(_) => (Code::InvalidArgument, "EXPRESSIONS_TOO_LARGE"),
         // Avoid `FAILED_PRECONDITION`. A node that forwards the write would conclude that the
         // orchestrator accepts no writes at all.
-        DriverError::NodesTooOld(_) | DriverError::UnknownField(_) => {
-            (Code::InvalidArgument, "NODES_TOO_OLD")
-        }
+        DriverError::NodesTooOld(_) => (Code::InvalidArgument, "NODES_TOO_OLD"),
         DriverError::Port(PortError::Unknown(..)) => (Code::InvalidArgument, "PORT_UNKNOWN"),
         DriverError::Port(PortError::Conflict(_)) => (Code::InvalidArgument, "PORT_CONFLICT"),
         DriverError::NoHealthCheck(_) => (Code::InvalidArgument, "NO_HEALTH_CHECK"),

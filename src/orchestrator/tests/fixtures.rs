@@ -108,7 +108,7 @@ impl Node {
         Node::connect(orchestrator, name, ledger, key, |_| {}).await
     }
 
-    /// As a node of the release with this format of rules.
+    /// Joins as a node that reports this rule format.
     pub(super) async fn join_with_format(
         orchestrator: &Orchestrator,
         name: &str,
@@ -151,13 +151,13 @@ impl Node {
             trusted_key: None,
             certified_by: None,
             peer_auth: String::new(),
-            relay_address: String::new(),
+            relay_address: "none".to_owned(),
             caches: false,
             head: ledger.as_ref().map(|ledger| *ledger.signed()),
             key: key.public(),
             program_version: "test".to_owned(),
             link_serial: 0,
-            takes_drain_order: false,
+            takes_drain_order: true,
             rule_format: RULE_FORMAT,
             beacon_tick: 0,
         };

@@ -1,7 +1,6 @@
 //! Rules that name ports: conflicts, unknown names, and warnings.
 
 use serde_json::{Value, json};
-use tradewind_model::rule::RULE_FORMAT;
 
 use super::fixtures::{Node, eventually, start};
 use super::protection::{apply, problems_by_kind};
@@ -49,7 +48,7 @@ async fn unknown_port_is_reported_and_rejected_in_new_rules() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     apply(&orchestrator, json!({ "early": web("gone") })).await.unwrap();
-    let node = Node::join_with_format(&orchestrator, "eu1", RULE_FORMAT).await;
+    let node = Node::join(&orchestrator, "eu1", None).await;
     node.report_port("spare=127.0.0.1:20000-20001").await;
 
     let is_warned = || problems_by_kind(&orchestrator).contains_key("port_unknown");
@@ -99,27 +98,4 @@ async fn rules_on_different_ports_do_not_shadow_or_protect_each_other() {
         let found = records.never_matching.clone().refresh(records.published.clone()).await;
         assert_eq!(found.unwrap().len(), hidden, "{write}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn reports_hosts_blocked_by_node_without_named_port_support() {
-    let home = tempfile::tempdir().unwrap();
-    let orchestrator = start(home.path()).await;
-    let mut everywhere = tcp("db", "other");
-    everywhere.as_object_mut().unwrap().remove("nodes");
-    let rules =
-        json!({ "orders": everywhere, "git": tcp("ssh", "other"), "admin": web("internal") });
-    apply(&orchestrator, rules).await.unwrap();
-
-    let is_closed = || problems_by_kind(&orchestrator).contains_key("host_closed");
-    let _current = Node::join_with_format(&orchestrator, "eu1", RULE_FORMAT).await;
-    assert!(!is_closed());
-
-    // A member comes back with an earlier release.
-    drop(Node::join(&orchestrator, "eu2", None).await);
-    let _older = Node::join_with_format(&orchestrator, "eu2", 14).await;
-    assert!(is_closed());
-
-    apply(&orchestrator, json!({ "orders": null })).await.unwrap();
-    assert!(!is_closed());
 }

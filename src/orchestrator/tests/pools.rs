@@ -1,12 +1,12 @@
-//! Pools at the orchestrator: nodes of earlier releases, rollouts, and problems.
+//! Pools at the orchestrator: rollouts and problems.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_model::rule::pool::{NO_ENDPOINTS_HOST, POOLS_FORMAT};
+use tradewind_model::rule::pool::NO_ENDPOINTS_HOST;
 
-use super::fixtures::{Node, start};
+use super::fixtures::start;
 use super::protection::{apply, rolling_out_shop, rollout, stage};
 use crate::Orchestrator;
 
@@ -31,27 +31,6 @@ fn kinds(orchestrator: &Orchestrator, after: Duration) -> Vec<&'static str> {
     let now = WallTime(shared.clock.wall().0 + millis(after));
     let problems = shared.records.pools.problems(&shared.records.view().ledger, now);
     problems.into_iter().map(|problem| problem.kind.as_str()).collect()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn rejects_pool_fields_while_any_node_is_too_old() {
-    let home = tempfile::tempdir().unwrap();
-    let orchestrator = start(home.path()).await;
-    let _new = Node::join_with_format(&orchestrator, "new", POOLS_FORMAT).await;
-    apply(&orchestrator, json!({ "held": pool("shop", 1, 1) })).await.unwrap();
-    let _old = Node::join_with_format(&orchestrator, "old", POOLS_FORMAT - 1).await;
-    for (rule, field) in [
-        (pool("shop", 1, 1), "`pool`"),
-        (route(&["shop"]), "`targets[].pool`"),
-        (at_home("fra", json!({ "respond": {} })), "`home`"),
-    ] {
-        let refused = apply(&orchestrator, json!({ "a": rule })).await.unwrap_err();
-        assert!(refused.message().contains(field), "{refused}");
-        assert!(refused.message().contains("on old,"), "{refused}");
-    }
-    let others = json!({ "held": pool("shop", 1, 1), "a": { "respond": {} } });
-    apply(&orchestrator, others).await.unwrap();
-    apply(&orchestrator, json!({ "held": null })).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

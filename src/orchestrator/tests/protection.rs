@@ -1,4 +1,4 @@
-//! Protecting rules at the orchestrator: nodes of earlier releases, warnings, and rollouts.
+//! Protecting rules at the orchestrator: rule formats, warnings, and rollouts.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,12 @@ pub(super) fn app(host: &str, body: &str) -> Value {
 
 pub(super) fn site(host: &str, users: &str) -> Value {
     let filters = json!([{ "basicAuth": { "usersFile": users } }]);
+    json!({ "site": {}, "match": { "hosts": [host] }, "filters": filters })
+}
+
+/// A protecting site that needs rule format 21.
+pub(super) fn site_of_format_21(host: &str) -> Value {
+    let filters = json!([{ "jwt": { "keysUrl": "https://127.0.0.1:1", "anyIssuer": true } }]);
     json!({ "site": {}, "match": { "hosts": [host] }, "filters": filters })
 }
 
@@ -82,18 +88,15 @@ pub(super) fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static
 async fn protection_unsupported_by_old_node_requires_force() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = rolling_out_shop(home.path()).await;
-    let _understands = Node::join_with_format(&orchestrator, "newer", 1).await;
-    apply(&orchestrator, json!({ "wiki": site("wiki.example", "staff") })).await.unwrap();
-    assert_eq!(problems_by_kind(&orchestrator).get("host_open"), None);
+    let _understands = Node::join_with_format(&orchestrator, "newer", 21).await;
+    apply(&orchestrator, json!({ "wiki": site_of_format_21("wiki.example") })).await.unwrap();
 
-    // A member comes back with an earlier release.
+    // A member comes back with a lower format.
     drop(Node::join(&orchestrator, "old", None).await);
-    let _old = Node::join_with_format(&orchestrator, "old", 0).await;
-    let open = &problems_by_kind(&orchestrator)["host_open"];
-    assert!(open.starts_with("wiki.example is unprotected on old:"), "{open}");
+    let _old = Node::join_with_format(&orchestrator, "old", 20).await;
 
     let write =
-        json!({ "shop-app": app("a.example", "a"), "shop-site": site("a.example", "staff") });
+        json!({ "shop-app": app("a.example", "a"), "shop-site": site_of_format_21("a.example") });
     let mut client = rules(&orchestrator).await;
     let dry_run = proto::ApplyRulesRequest { dry_run: true, ..request(&write) };
     let refusals = [
@@ -103,63 +106,19 @@ async fn protection_unsupported_by_old_node_requires_force() {
     ];
     for refused in refusals {
         assert_eq!(refused.code(), Code::InvalidArgument);
-        assert!(refused.message().contains("site shop-site protects"), "{refused}");
+        assert!(refused.message().contains("site shop-site has `jwt.anyIssuer`"), "{refused}");
         assert!(refused.message().contains("on old,"), "{refused}");
+        assert!(refused.message().contains("--force"), "{refused}");
     }
 
     assert_eq!(orchestrator.shared().records.view().ledger.live_count(), 1);
-    let unchanged = json!({ "wiki": site("wiki.example", "staff"), "b": app("b.example", "b") });
+    let unchanged =
+        json!({ "wiki": site_of_format_21("wiki.example"), "b": app("b.example", "b") });
     apply(&orchestrator, unchanged).await.unwrap();
 
     let mut forced = Request::new(request(&write));
     forced.metadata_mut().insert("x-tradewind-force", "true".parse().unwrap());
     eventually(client.apply_rules(forced)).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn rejects_peer_address_match_unsupported_by_old_node() {
-    let home = tempfile::tempdir().unwrap();
-    let orchestrator = start(home.path()).await;
-    let locked = |body| {
-        let mut rule = app("a.example", body);
-        rule["match"]["any"] = json!([{ "peerAddress": ["192.0.2.0/24"] }]);
-        json!({ "locked": rule })
-    };
-
-    let _current = Node::join_with_format(&orchestrator, "current", 12).await;
-    apply(&orchestrator, locked("one")).await.unwrap();
-
-    // A member comes back with an earlier release.
-    drop(Node::join(&orchestrator, "old", None).await);
-    let _old = Node::join_with_format(&orchestrator, "old", 9).await;
-    let refused = apply(&orchestrator, locked("two")).await.unwrap_err();
-    assert!(refused.message().contains("rule locked has a peerAddress condition"), "{refused}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn rejects_protected_site_shadowed_on_old_nodes() {
-    let home = tempfile::tempdir().unwrap();
-    let orchestrator = start(home.path()).await;
-    let plain = |hosts: &[&str]| json!({ "site": {}, "match": { "hosts": hosts } });
-    apply(&orchestrator, json!({ "team": plain(&["a.example"]) })).await.unwrap();
-    let _current = Node::join_with_format(&orchestrator, "current", 2).await;
-    apply(&orchestrator, json!({ "x-behind": site("a.example", "staff") })).await.unwrap();
-
-    // A member comes back with an earlier release.
-    drop(Node::join(&orchestrator, "old", None).await);
-    let _old = Node::join_with_format(&orchestrator, "old", 1).await;
-    let accepted =
-        json!({ "x-behind": site("a.example", "all"), "wiki": site("b.example", "staff") });
-    apply(&orchestrator, accepted).await.unwrap();
-    for (write, hidden) in [
-        (json!({ "x-second": site("a.example", "staff") }), "site x-second"),
-        (json!({ "team": plain(&["a.example", "b.example"]) }), "site wiki"),
-    ] {
-        let refused = apply(&orchestrator, write).await.unwrap_err();
-        let parts = [hidden, "on old,", "applies only the older site team"];
-        assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
-    }
-    apply(&orchestrator, json!({ "x-headers": plain(&["b.example"]) })).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -352,42 +311,6 @@ async fn protection_cannot_be_removed_before_rollout_completes() {
     assert_eq!(stage(&orchestrator, moved).await.unwrap(), ["shop-app", "site"]);
     let both = json!({ "shop-app": null, "site": null });
     assert!(stage(&orchestrator, both).await.unwrap().is_empty());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn rejects_balancing_options_unsupported_by_old_nodes() {
-    let home = tempfile::tempdir().unwrap();
-    let orchestrator = start(home.path()).await;
-    let rule = |mut target: Value, balance: Value| {
-        target["url"] = json!("http://127.0.0.1:9");
-        json!({ "targets": [target], "balance": balance })
-    };
-    let regions = rule(json!({}), json!({ "regions": [{ "use": [["any"]] }] }));
-
-    let _current = Node::join_with_format(&orchestrator, "current", 6).await;
-    apply(&orchestrator, json!({ "a": regions })).await.unwrap();
-    let _old = Node::join_with_format(&orchestrator, "old", 5).await;
-    apply(&orchestrator, json!({ "a": regions, "b": rule(json!({}), json!({})) })).await.unwrap();
-
-    for (field, data) in [
-        ("balance.regions", regions.clone()),
-        ("balance.sticky", rule(json!({}), json!({ "sticky": { "cookie": "at" } }))),
-        ("targets[].priority", rule(json!({ "priority": 1 }), json!({}))),
-        ("targets[].leaving", rule(json!({ "leaving": true }), json!({}))),
-    ] {
-        let refused = apply(&orchestrator, json!({ "b": data })).await.unwrap_err();
-        let parts = [field, "on old,", "--force"];
-        assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
-    }
-
-    let hedged = json!({ "site": {}, "retry": { "hedge": true } });
-    let filters = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
-    let unverified = json!({ "targets": [{ "url": "https://127.0.0.1:9" }], "filters": filters });
-    for (field, data) in [("retry.hedge", hedged), ("targetTls", unverified)] {
-        let refused = apply(&orchestrator, json!({ "b": data })).await.unwrap_err();
-        let parts = [field, "(current, old)"];
-        assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

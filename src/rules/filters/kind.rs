@@ -11,12 +11,10 @@ use crate::schema::problems::Findings;
 use crate::schema::read_state::ReadState;
 use crate::schema::section::Section;
 
-/// A kind of filter.
+/// A kind of filter. A new kind also needs a rule format in `wire/fields.rs`.
 pub struct FilterKind {
     /// The filter's key in rule documents, which is a field of the message `Filter`.
     pub name: &'static str,
-    /// The rule format that introduced the filter. Later fields are listed in `wire/fields.rs`.
-    pub format: u32,
     pub effect: FilterEffect,
     pub(crate) inheritance: Inheritance,
     pub(crate) allowed_in: AllowedIn,

@@ -53,7 +53,6 @@ pub use self::kinds::access::{only_denied, reason as access_reason};
 pub(crate) use self::kinds::header_edits::fixed_headers;
 pub(crate) use self::kinds::redirect::read_redirect;
 pub use self::mirror::Mirror;
-pub(crate) use self::origin::is_app_origin;
 pub use self::received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
 pub use self::sign_in::SignInUrl;
 pub use self::source::{FilterSource, SourcedStep};

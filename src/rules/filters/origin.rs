@@ -24,11 +24,6 @@ pub(super) enum OriginPattern {
     },
 }
 
-/// Whether an origin in a rule has another scheme than HTTP and HTTPS.
-pub(crate) fn is_app_origin(text: &str) -> bool {
-    text.split_once("://").is_some_and(|(scheme, _)| text::client_scheme(scheme).is_err())
-}
-
 impl OriginPattern {
     /// Parses an origin such as `https://shop.example`, or a wildcard. A default port is dropped.
     pub(super) fn parse(text: &str) -> Result<OriginPattern, InvalidValue> {

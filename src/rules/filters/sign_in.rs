@@ -51,11 +51,6 @@ impl SignInUrl {
         Ok(url)
     }
 
-    /// Whether a template uses `{path}` or `{method}`, which need rule format 19.
-    pub fn uses_path_or_method(template: &str) -> bool {
-        template.contains("{path}") || template.contains("{method}")
-    }
-
     pub fn as_str(&self) -> &str {
         &self.0
     }

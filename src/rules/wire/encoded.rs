@@ -64,10 +64,6 @@ impl<'b> Encoded<'b> {
         })
     }
 
-    pub(super) fn has_anywhere(self, name: &str) -> bool {
-        self.has(name) || self.messages().any(|(_, inner)| inner.has_anywhere(name))
-    }
-
     pub(super) fn copy(self) -> Bytes {
         Bytes::copy_from_slice(self.bytes)
     }

@@ -1,57 +1,41 @@
 //! Determines the rule format that a node must support to understand a rule.
 //!
 //! Nodes report the format of their release (`RULE_FORMAT`). The module `fields` lists the format
-//! of each field. A new kind of value in an existing field needs a line in `of_value`, because
-//! earlier releases reject that too. So does a new combination of fields, in `of_combination`.
-
-use std::collections::BTreeSet;
+//! of each new field. A new combination of fields, or a new kind of value in an existing field,
+//! needs a check in `of_combination`, because a node with a lower format rejects that too.
 
 use prost::Message;
 use tradewind_model::limits::DOCUMENT_DEPTH;
-use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT, VIA_FALLBACK};
+use tradewind_model::release::LOWEST_RULE_FORMAT;
+use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::v1 as proto;
 
-use super::document::decode_rule_data;
 use super::fields::{FEATURES, Feature};
-use crate::filters;
 use crate::schema::descriptor::{MessageType, WireValue, rule_data};
 
-/// The first rule format in which templates can use the groups of their filter's `when`.
-const WHEN_GROUPS_FORMAT: u32 = 11;
-
-/// The feature with the highest format in one version of a rule.
-pub fn newest_feature(data: &[u8]) -> Feature {
-    let mut newest = Feature::default();
-    visit_features(data, &mut |feature| newest = newest.max(feature));
-    newest
+/// The lowest rule format that supports one version of a rule.
+pub(super) fn required_format(data: &[u8]) -> u32 {
+    newest_feature(data).map_or(LOWEST_RULE_FORMAT, |feature| feature.format)
 }
 
-/// The formats that introduced the features in one version of a rule.
-pub fn formats_used(data: &[u8]) -> BTreeSet<u32> {
-    let mut formats = BTreeSet::new();
-    visit_features(data, &mut |feature| _ = formats.insert(feature.format));
-    formats
-}
-
-fn visit_features(data: &[u8], visit: &mut impl FnMut(Feature)) {
-    // Search the bytes for a named regex group first, so that most rules need not be decoded.
-    if data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
-        && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when())
-    {
-        visit(feature(WHEN_GROUPS_FORMAT, "a template that uses a group captured in `when`"));
-    }
-
-    let mut has_cells_or_is_internal = false;
-    visit_message(rule_data(), data, DOCUMENT_DEPTH, &mut |feature| {
-        has_cells_or_is_internal |= matches!(feature.name, "dispatch" | "internal");
-        visit(feature);
+/// The feature with the highest format in one version of a rule. Returns `None` if
+/// `LOWEST_RULE_FORMAT` supports the rule.
+pub fn newest_feature(data: &[u8]) -> Option<Feature> {
+    let mut newest = None;
+    let mut may_have_combination = false;
+    visit_fields(rule_data(), data, DOCUMENT_DEPTH, &mut |message, field| {
+        may_have_combination |= matches!(field, Some("dispatch" | "internal"));
+        newest = newest.max(match field {
+            Some(field) => FEATURES.get(&(message, field)).copied(),
+            None => Some(feature(RULE_FORMAT + 1, "an unknown field")),
+        });
     });
 
-    if has_cells_or_is_internal
-        && let Some(feature) = proto::RuleData::decode(data).ok().as_ref().and_then(of_combination)
-    {
-        visit(feature);
+    // Most rules need not be decoded.
+    if may_have_combination && let Ok(rule) = proto::RuleData::decode(data) {
+        newest = newest.max(of_combination(&rule));
     }
+    newest
 }
 
 /// Returns the feature that a rule needs, if its combination of fields is newer than those fields.
@@ -61,59 +45,36 @@ fn of_combination(rule: &proto::RuleData) -> Option<Feature> {
         return Some(feature(21, "dispatch without targets"));
     }
 
-    // An older node would keep the rule's previous version, and still pass on a header that the
-    // new version removes.
+    // A node with a lower format would keep the rule's previous version, and still pass on a header
+    // that the new version removes.
     if rule.internal.is_some() && has_filter(|filter| filter.request_headers.is_some()) {
         return Some(feature(21, "requestHeaders in an internal rule"));
     }
     None
 }
 
-fn visit_message(
+/// Calls `visit` with the message name and the field name of each field, including nested ones. An
+/// unknown field has no name.
+fn visit_fields(
     message: &'static MessageType,
     bytes: &[u8],
     levels: usize,
-    visit: &mut impl FnMut(Feature),
+    visit: &mut impl FnMut(&'static str, Option<&'static str>),
 ) {
     for (field, content) in message.fields(bytes) {
         let Ok(field) = field else {
-            visit(feature(RULE_FORMAT + 1, "an unknown field"));
+            visit(&message.name, None);
             continue;
         };
-        if let Some(own) = FEATURES.get(&(&message.name, &field.name)) {
-            visit(*own);
-        }
+        visit(&message.name, Some(&field.name));
 
-        let WireValue::Bytes(bytes) = content else { continue };
-        match field.message() {
-            Some(inner) if levels > 0 => visit_message(inner, bytes, levels - 1, visit),
-            Some(_) => {}
-            None => {
-                let text = str::from_utf8(bytes).unwrap_or_default();
-                if let Some(of_value) = of_value(&message.name, &field.name, text) {
-                    visit(of_value);
-                }
-            }
+        if let WireValue::Bytes(bytes) = content
+            && let Some(inner) = field.message()
+            && levels > 0
+        {
+            visit_fields(inner, bytes, levels - 1, visit);
         }
     }
-}
-
-/// Returns the feature that a value needs, if this kind of value is newer than its field.
-fn of_value(message: &str, field: &str, text: &str) -> Option<Feature> {
-    Some(match (message, field) {
-        ("Cors", "origins") if filters::is_app_origin(text) => feature(3, "an app origin"),
-        (_, "template" | "pathTemplate") if filters::has_named_value(text) => {
-            feature(3, "a template with a header or a query parameter")
-        }
-        ("RateLimit", "rate") if text.trim_end().ends_with("day") => feature(4, "a per-day rate"),
-        ("Target", "serverName") if text == NAME_OF_HOST => feature(10, "serverName: {host}"),
-        ("Target", "via") if text == VIA_FALLBACK => feature(15, "via: fallback"),
-        ("Target", "url") if text.starts_with("tcp://") => feature(17, "a target with tcp://"),
-        ("ForwardAuth", "signInUrl") if filters::SignInUrl::uses_path_or_method(text) => {
-            feature(19, "signInUrl with {path} or {method}")
-        }
-        _ => return None,
-    })
 }
 
 fn feature(format: u32, name: &'static str) -> Feature {
@@ -124,11 +85,13 @@ fn feature(format: u32, name: &'static str) -> Feature {
 mod tests {
     use std::collections::BTreeMap;
 
+    use bytes::Bytes;
+
     use super::*;
     use crate::wire::document::rules_from_yaml_or_json;
 
-    /// How many fields each released format introduced. These numbers never change.
-    const RELEASED: [usize; 15] = [82, 82, 4, 3, 0, 5, 22, 4, 3, 1, 5, 1, 7, 2, 3];
+    /// How many fields each published format has. These numbers never change.
+    const FIELD_COUNTS: [(u32, usize); 1] = [(20, 279)];
 
     /// Finds the lowest format in which a rule can have each field.
     fn collect(message: &'static MessageType, above: u32, found: &mut BTreeMap<(&str, &str), u32>) {
@@ -143,82 +106,48 @@ mod tests {
     }
 
     #[test]
-    fn released_rule_formats_gain_no_new_fields() {
+    fn published_rule_formats_gain_no_new_fields() {
         let mut formats = BTreeMap::new();
-        collect(rule_data(), 0, &mut formats);
+        collect(rule_data(), LOWEST_RULE_FORMAT, &mut formats);
         for (key, feature) in &*FEATURES {
             assert!(formats.contains_key(key), "{key:?} does not exist");
+            assert!(feature.format > LOWEST_RULE_FORMAT, "{key:?} needs no row in NEW_FIELDS");
             assert!(feature.format <= RULE_FORMAT, "raise RULE_FORMAT to {}", feature.format);
         }
-        for (format, released) in (0..).zip(RELEASED) {
-            let count = formats.values().filter(|it| **it == format).count();
-            assert_eq!(count, released, "format {format}: give a new field a row in fields.rs");
+        for (format, expected) in FIELD_COUNTS {
+            let count = formats.values().filter(|it| **it <= format).count();
+            assert_eq!(count, expected, "format {format}: give a new field a row in NEW_FIELDS");
         }
     }
 
-    #[test]
-    fn lists_format_version_of_every_feature_used() {
-        let rule = "{ id: a, data: { notify: false, retry: { hedge: true }, \
-                    targets: [{ url: 'http://a', region: b, via: fallback }] } }";
-        let data = rules_from_yaml_or_json(rule).unwrap().remove(0).data;
-
-        assert_eq!(formats_used(&data), [1, 9, 15, 19].into());
+    fn data(fields: &str) -> Bytes {
+        let text = format!("{{ id: a, data: {{ {fields} }} }}");
+        rules_from_yaml_or_json(&text).unwrap().remove(0).data
     }
 
     #[test]
     fn rule_requires_format_version_of_its_newest_feature() {
-        let data = |text: &str| {
-            rules_from_yaml_or_json(&format!("{{ id: a, data: {text} }}")).unwrap().remove(0).data
-        };
-        let grouped = |path: &str| {
-            let filter = "redirect: { pathTemplate: '/b/{name}' }, when: [{ path: { regex: '/a/(?<name>.*)' } }]";
-            format!(
-                "{{ respond: {{}}, match: {{ any: [{{ path: {{ regex: '{path}' }} }}] }}, filters: [{{ {filter} }}] }}"
-            )
-        };
-
+        let dispatch = "filters: [{ dispatch: { by: { header: a }, rules: { a: b } } }]";
+        let internal = "targets: ['http://a'], internal: { from: [b] }";
         let cases = [
-            ("{ respond: {}, match: { any: [{ scheme: https, headers: { a: b } }] } }", 0),
-            ("{ site: {} }", 1),
-            ("{ respond: {}, match: { any: [{ clientAddress: [10.0.0.0/8] }] } }", 1),
-            ("{ respond: {}, filters: [{ basicAuth: { usersFile: staff } }] }", 1),
-            ("{ site: {}, filters: [{ cors: { origins: ['*', 'https://a'] } }] }", 1),
-            ("{ site: {}, filters: [{ cors: { origins: ['https://a', 'tauri://a'] } }] }", 3),
-            ("{ redirect: { pathTemplate: '/{{query.a}}?{query}' } }", 1),
-            ("{ redirect: { pathTemplate: '/{query.a}' } }", 3),
-            ("{ site: {}, filters: [{ rateLimit: { rate: 9/h } }] }", 1),
-            ("{ site: {}, filters: [{ rateLimit: { rate: 9/day } }] }", 4),
-            ("{ site: {}, filters: [{ cache: { sessionCookies: [none] } }] }", 7),
-            ("{ site: {}, retry: { hedge: false } }", 9),
-            ("{ site: {}, retry: { methods: [POST] } }", 10),
-            ("{ targets: [{ url: 'https://a', serverName: b }] }", 0),
-            ("{ targets: [{ url: 'https://a', serverName: '{host}' }] }", 10),
-            ("{ site: {}, filters: [{ clientHeaders: {} }] }", 11),
-            ("{ targets: [{ url: 'http://a', region: b, via: fallback }] }", 15),
-            (
-                "{ targets: ['http://a'], filters: [{ dispatch: { by: { header: a }, rules: { a: b } } }] }",
-                20,
-            ),
-            ("{ filters: [{ dispatch: { by: { header: a }, rules: { a: b } } }] }", 21),
-            ("{ targets: ['http://a'], internal: { from: [b] } }", 20),
-            (
-                "{ targets: ['http://a'], internal: { from: [b] }, filters: [{ requestHeaders: { remove: [a] } }] }",
-                21,
-            ),
-            (&grouped("/(?<other>.*)"), 11),
-            (&grouped("/(?<name>.*)"), 1),
-            ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),
-            (
-                "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",
-                3,
-            ),
+            ("respond: {}, match: { any: [{ scheme: https, headers: { a: b } }] }", 20),
+            ("site: {}, filters: [{ basicAuth: { usersFile: staff } }]", 20),
+            ("site: {}, filters: [{ jwt: { keysUrl: 'https://a', anyIssuer: true } }]", 21),
+            (&format!("targets: ['http://a'], {dispatch}"), 20),
+            (dispatch, 21),
+            (internal, 20),
+            (&format!("{internal}, filters: [{{ requestHeaders: {{ remove: [a] }} }}]"), 21),
         ];
 
         for (text, format) in cases {
-            assert_eq!(newest_feature(&data(text)).format, format, "{text}");
+            assert_eq!(required_format(&data(text)), format, "{text}");
         }
+    }
 
-        let later = [&data("{ respond: {} }")[..], &[0xa0, 0x38, 0x01]].concat();
-        assert_eq!(newest_feature(&later).format, RULE_FORMAT + 1);
+    #[test]
+    fn unknown_field_requires_later_format() {
+        let later = [&data("respond: {}")[..], &[0xa0, 0x38, 0x01]].concat();
+
+        assert_eq!(required_format(&later), RULE_FORMAT + 1);
     }
 }

@@ -72,13 +72,6 @@ impl RuleVersion {
         message.pool.iter().map(|pool| &pool.name).chain(used).cloned().collect()
     }
 
-    /// The name of the rule's first field that releases from before pools reject.
-    pub fn pool_field(&self) -> Option<&'static str> {
-        let fields =
-            [(self.is_pool, "pool"), (self.has_home, "home"), (self.uses_pools, "targets[].pool")];
-        fields.into_iter().find_map(|(is_present, name)| is_present.then_some(name))
-    }
-
     /// Summarises the targets of a rule that uses pools, or that has the placeholder for a service
     /// without endpoints.
     pub fn pool_use(&self) -> Option<PoolUse> {

@@ -5,15 +5,14 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use prost::Message;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::outline::{
-    Outline, OutlineReader, Protection, RuleChange, is_compared_differently,
-};
+use tradewind_model::release::LOWEST_RULE_FORMAT;
+use tradewind_model::rule::outline::{Outline, OutlineReader, Protection, RuleChange};
 use tradewind_proto::v1 as proto;
 
 use super::encoded::Encoded;
-use super::format::newest_feature;
+use super::fields::FEATURES;
+use super::format::required_format;
 use super::version::RuleVersion;
-use crate::filters;
 use crate::filters::kinds::authorities::certificates;
 use crate::schema::quantity::parse_duration;
 use crate::schema::text;
@@ -55,8 +54,6 @@ impl RuleVersion {
         let filters = self.filters();
         let auth_rule = |filter: &proto::Filter| RuleId::parse(&filter.forward_auth.as_ref()?.rule);
         let of_all_urls = filters.iter().filter(|filter| applies_to_all_urls(filter));
-        let mut claims =
-            filters.iter().flat_map(|filter| &filter.jwt).flat_map(|jwt| jwt.claims.keys());
 
         let outline = Outline {
             hosts: hosts.filter_map(|host| text::host_pattern(host).ok()).collect(),
@@ -64,12 +61,10 @@ impl RuleVersion {
             nodes: self.nodes(),
             is_site: self.is_site,
             has_limits: message.limits.is_some(),
-            has_cache: self.has_cache,
             protections: self.protecting_filters().map(|(protection, _)| protection).collect(),
             auth_rules: filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
-            format: newest_feature(self.bytes()).format,
-            newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),
+            format: required_format(self.bytes()),
         };
         Some(outline.with_ports(self.matching().map_or(&[], |matching| &matching.ports)))
     }
@@ -78,11 +73,6 @@ impl RuleVersion {
     pub fn protecting_filters(&self) -> impl Iterator<Item = (Protection, &proto::Filter)> {
         let filters = self.encoded().all("filters").zip(self.filters());
         filters.filter_map(|(encoded, filter)| Some((protection_of(encoded)?, filter)))
-    }
-
-    /// Whether the rule has a condition `peerAddress`.
-    pub fn names_peer(&self) -> bool {
-        self.encoded().has_anywhere("peerAddress")
     }
 
     /// Whether the rule has `forwardAuth.remember` without `rememberBy`.
@@ -136,32 +126,23 @@ impl RuleVersion {
         let fields = self.encoded().all("filters").flat_map(Encoded::messages);
         let closing =
             fields.filter(|(field, _)| !UNPROTECTING_FILTERS.contains(&field.number.into()));
-        closing
-            .filter_map(|(field, _)| Some(filters::named(&field.name)?.format))
-            .max()
-            .unwrap_or_default()
+        let features = closing.filter_map(|(field, _)| FEATURES.get(&("Filter", &field.name)));
+        features.map(|feature| feature.format).fold(LOWEST_RULE_FORMAT, u32::max)
     }
 }
 
 /// Returns the format that the stored version (`held`) already needs. Nodes below that format
 /// cannot use the rule anyway, so they need not block the update to `new`.
 ///
-/// Returns 0, which exempts no node, if the update adds protection or matches by `peerAddress`.
+/// Returns 0, which exempts no node, if the update adds protection.
 pub fn format_already_lacking(id: &RuleId, held: &RuleVersion, new: &RuleVersion) -> u32 {
     let change = RuleChange { id: id.clone(), before: held.outline(), after: new.outline() };
     if change.tightened().is_some()
-        || new.names_peer()
         || new.format_of_closing_filters() > held.format_of_closing_filters()
     {
         return 0;
     }
-
-    // Assume that an empty pool already needs the format of `tcp`. A TCP rule's pool is empty while
-    // its pods are replaced, and then only appears to need an older format.
-    if new.is_pool && held.pool().is_some_and(|it| it.targets.is_empty()) {
-        return filters::kinds::tcp::KIND.format;
-    }
-    newest_feature(held.bytes()).format
+    required_format(held.bytes())
 }
 
 /// Whether a filter applies to at least some clients regardless of host and path.
@@ -196,7 +177,6 @@ fn only_denies_some(filter: Encoded<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::{Value, json};
     use tradewind_model::rule::Action;
 
     use super::*;
@@ -227,16 +207,5 @@ mod tests {
             let data = rules_from_yaml_or_json(&text).unwrap().remove(0).data;
             assert_eq!(StoredRules.protects(&data), protects);
         }
-    }
-
-    #[test]
-    fn detects_peer_address_in_nested_conditions() {
-        let names = |alternative: Value| {
-            let data = json!({ "match": { "any": [alternative] }, "respond": { "status": 403 } });
-            RuleVersion::newest(&rule_data_from_json("a", &data).unwrap().data).names_peer()
-        };
-        assert!(names(json!({ "peerAddress": ["10.0.0.0/8"] })));
-        assert!(names(json!({ "not": [{ "peerAddress": ["10.0.0.0/8"] }] })));
-        assert!(!names(json!({ "clientAddress": ["10.0.0.0/8"] })));
     }
 }

@@ -63,8 +63,23 @@ fn removing_access_control_warns_even_without_orchestrator() {
     assert!(warnings(&["rule", "delete", "office"]).contains(removed));
 
     fleet.orchestrator.take().unwrap().kill();
-    assert!(warnings(&["apply", "-f", &file]).contains("no orchestrator has verified"));
+    assert!(!warnings(&["apply", "-f", &file]).contains("warning: office"));
     assert!(warnings(&["rule", "delete", "office"]).contains(removed));
+}
+
+#[test]
+fn protection_with_new_field_warns_without_orchestrator() {
+    let mut fleet = Fleet::start(1);
+    let jwt = "jwt: { keysUrl: 'https://127.0.0.1:1', anyIssuer: true }";
+    let site = format!("id: api\ndata: {{ site: {{}}, filters: [{{ {jwt} }}] }}");
+    let file = fleet.rules_file("site.yaml", &site);
+    let node = format!("http://{}", fleet.nodes[0].peer);
+    fleet.orchestrator.take().unwrap().kill();
+
+    let output = run(&["apply", "-f", &file, "--node", &node]);
+
+    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8(output.stderr).unwrap().contains("no orchestrator has verified"));
 }
 
 #[test]

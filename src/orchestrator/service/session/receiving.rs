@@ -225,7 +225,7 @@ pub(in crate::service) fn record_report(
     shared: &OrchestratorContext,
     node: &NodeId,
     stream: StreamId,
-    mut report: Report,
+    report: Report,
     mut details: ReportDetails,
 ) {
     // A report carries the traffic summaries of neighbours whose own streams do not work.
@@ -235,7 +235,6 @@ pub(in crate::service) fn record_report(
         }
     }
 
-    shared.fleet.older_nodes.filter_report(node, &mut report);
     let head = shared.records.view().ledger.position();
     let now = shared.clock.now();
     shared.fleet.clocks().heard_of_beacon(node.as_str(), details.ahead_of_beacon_ms);

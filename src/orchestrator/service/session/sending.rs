@@ -74,9 +74,8 @@ impl NodeStream {
             }
 
             // Send no relays while the orchestrator is fenced, because it may have lost its store
-            // and know only some of them. Nodes of earlier releases would replace their list with
-            // the incomplete one.
-            let sends_relays = self.takes_relays && view.fence.is_none();
+            // and know only some of them.
+            let sends_relays = view.fence.is_none();
             drop(view);
 
             // Wait for a new view, or for something else to send.
@@ -105,7 +104,7 @@ impl NodeStream {
                 }
                 // Send the usage of fleet-wide rate limits. A slow node misses some of these
                 // updates.
-                Ok(sums) = usage.recv(), if self.shares_limits => {
+                Ok(sums) = usage.recv() => {
                     let nodes = self.shared.fleet.followers().connected();
                     if let Some(usage) = for_node(&sums, &self.node, nodes) {
                         send(out, follow_frames(&usage)).await?;

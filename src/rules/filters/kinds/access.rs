@@ -23,7 +23,6 @@ use crate::schema::tree::Tree;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "access",
-    format: 1,
     effect: FilterEffect::Protects(ProtectionKind::Access, "access rule"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllRules,

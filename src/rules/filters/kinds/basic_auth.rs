@@ -16,7 +16,6 @@ use crate::schema::section::Section;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "basicAuth",
-    format: 1,
     effect: FilterEffect::Protects(ProtectionKind::Authentication, "Basic authentication"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,

@@ -22,7 +22,6 @@ use crate::schema::{conditions, text};
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "cache",
-    format: 6,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::RulesWithTargets,

@@ -17,7 +17,6 @@ use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "clientCertificate",
-    format: 12,
     effect: FilterEffect::Protects(ProtectionKind::Authentication, "client certificate"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,

@@ -17,7 +17,6 @@ const FORWARDED_PORT: HeaderName = HeaderName::from_static(NAMES[1]);
 
 pub const KIND: FilterKind = FilterKind {
     name: "clientHeaders",
-    format: 11,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::ByRequestHeader,
     allowed_in: AllowedIn::RulesWithTargets,

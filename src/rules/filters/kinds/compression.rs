@@ -21,7 +21,6 @@ use crate::schema::section::{Normal, Section};
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "compression",
-    format: 1,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::AllButReady,

@@ -37,7 +37,6 @@ use crate::schema::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "cors",
-    format: 1,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::AllButReady,

@@ -17,7 +17,6 @@ use crate::schema::tree::Tree;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "dispatch",
-    format: 20,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::Never,
     allowed_in: AllowedIn::RulesWithTargets,

@@ -16,7 +16,6 @@ use crate::schema::section::{Normal, Section};
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "errors",
-    format: 1,
     effect: FilterEffect::Modifies,
     // The sites' filters apply too, because a filter without a page for the status falls through to
     // the next one.

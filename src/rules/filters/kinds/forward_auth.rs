@@ -23,7 +23,6 @@ use crate::schema::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "forwardAuth",
-    format: 1,
     effect: FilterEffect::Protects(ProtectionKind::Authentication, "forward authentication"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,

@@ -16,7 +16,6 @@ use crate::schema::text;
 
 pub const KIND: FilterKind = FilterKind {
     name: "groupHeaders",
-    format: 18,
     inheritance: Inheritance::All,
     in_annotation: false,
     repeats: true,

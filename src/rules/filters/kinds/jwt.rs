@@ -22,7 +22,6 @@ use crate::schema::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "jwt",
-    format: 1,
     effect: FilterEffect::Protects(ProtectionKind::Authentication, "JWT"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,

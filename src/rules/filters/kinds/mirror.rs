@@ -16,7 +16,6 @@ use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "mirror",
-    format: 18,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::RulesWithTargets,

@@ -13,7 +13,6 @@ use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "passthrough",
-    format: 13,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::Never,
     allowed_in: AllowedIn::RulesWithTargets,

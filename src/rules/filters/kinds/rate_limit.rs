@@ -27,7 +27,6 @@ use crate::schema::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "rateLimit",
-    format: 1,
     effect: FilterEffect::Protects(ProtectionKind::RateLimit, "rate limit"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,

@@ -19,7 +19,6 @@ use crate::schema::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "redirect",
-    format: 1,
     effect: FilterEffect::Responds,
     // The sites' filters apply too, because a redirect to the requested URL is skipped in favour of
     // the next one.

@@ -14,7 +14,6 @@ use crate::schema::section::Section;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "requestHeaders",
-    format: 0,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::ByRequestHeader,
     allowed_in: AllowedIn::RulesWithTargets,

@@ -15,7 +15,6 @@ use crate::schema::section::Section;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "responseHeaders",
-    format: 0,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::ByResponseHeader,
     allowed_in: AllowedIn::AllButReady,

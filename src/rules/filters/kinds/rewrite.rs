@@ -18,7 +18,6 @@ use crate::schema::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "rewrite",
-    format: 0,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::MostSpecific,
     allowed_in: AllowedIn::RulesWithTargets,

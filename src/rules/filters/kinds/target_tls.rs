@@ -16,7 +16,6 @@ use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "targetTls",
-    format: 8,
     effect: FilterEffect::Modifies,
     inheritance: Inheritance::Never,
     allowed_in: AllowedIn::RulesWithTargets,

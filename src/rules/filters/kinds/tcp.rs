@@ -13,7 +13,6 @@ use crate::schema::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "tcp",
-    format: 17,
     read,
     describe: |filter| passthrough::describe(filter, "tcp"),
     ..passthrough::KIND
