@@ -588,7 +588,7 @@ const LOG_POSITION_NAME: &str = "log-entry";
 pub(crate) const STORE_FILE: &str = "store.redb";
 /// The newest version of this table layout. A store with a newer one is not touched.
 const FORMAT: u8 = 2;
-/// The format version of a standalone store, which earlier releases can open too.
+/// The format version of a standalone store, which has no position in a shared log.
 const STANDALONE_FORMAT: u8 = 1;
 
 #[cfg(test)]

@@ -88,8 +88,8 @@ impl Items {
 
     /// The name under which a rate limit counts the client, or `None` if the value is missing.
     ///
-    /// A single item is its own name, as in releases that compare the header, so that nodes of all
-    /// releases share its count. Several items are a sorted JSON list.
+    /// A single item is its own name, as for a limit by header. Several items are a sorted JSON
+    /// list. All nodes must derive the same name, because they share its count.
     pub fn into_key(self) -> Option<String> {
         let mut all = Vec::from_iter(self.texts.into_iter().chain(self.objects));
         if all.len() > 1 { Some(Value::from(all).to_string()) } else { all.pop() }

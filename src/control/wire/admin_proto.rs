@@ -388,7 +388,7 @@ mod tests {
             assert_eq!(decode_remembered(&encode_remembered(&remembered)), Ok(remembered));
         }
 
-        // The format that earlier releases stored.
+        // A stored response may be a bare `ApplyRulesResponse`, without a hash.
         let bare = apply_response(&answer).encode_to_vec();
         assert_eq!(decode_remembered(&bare), Ok(Remembered { answer, print: None }));
         assert!(decode_remembered(&[7, 7, 7]).is_err());

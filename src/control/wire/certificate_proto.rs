@@ -1,7 +1,7 @@
 //! Encodes and decodes the ledger records that concern certificates.
 //!
-//! The data begins with a zero byte, which is never valid protobuf. Earlier releases therefore
-//! reject such a record as a rule, and their commands leave it out of rule lists.
+//! The data begins with a zero byte, which is never valid protobuf, so such a record never decodes
+//! as a rule.
 
 use bytes::Bytes;
 use prost::Message;
@@ -164,7 +164,6 @@ mod tests {
         }
     }
 
-    /// Releases without certificates treat them as rules: they must not show or use them.
     #[test]
     fn certificate_records_never_decode_as_rules() {
         for record in samples() {

@@ -47,8 +47,7 @@ pub struct LogHead {
 pub struct LogValue {
     pub id: LogId,
     pub content: LogContent,
-    /// The hash of the previous entry, if this value is an entry. The first release did not write
-    /// it.
+    /// The hash of the previous entry, if this value is an entry. A stored entry may lack it.
     pub previous: Option<EntryHash>,
 }
 

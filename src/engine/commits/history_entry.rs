@@ -7,8 +7,7 @@ use tradewind_model::words;
 
 /// The commit message that marks an edit as having lost against a later edit.
 ///
-/// The text is stored and must not change. It takes the place of a new `HistoryKind`, which earlier
-/// releases could not read.
+/// The text is stored and must not change, because no `HistoryKind` identifies such an edit.
 pub(super) const SUPERSEDED: &str = "replaced by a later edit at another node";
 
 /// One entry in the history of a rule.

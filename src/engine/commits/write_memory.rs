@@ -24,8 +24,7 @@ pub struct WriteMemory {
 pub struct Remembered {
     /// The original response.
     pub answer: Answer,
-    /// The hash of the requested changes. `None` if an earlier release stored the response without
-    /// it.
+    /// The hash of the requested changes. A stored response may lack it.
     pub print: Option<WritePrint>,
 }
 

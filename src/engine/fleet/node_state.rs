@@ -322,13 +322,13 @@ fn alarm(follower: &Follower, now: Moment) -> Option<Condition> {
 
 /// Returns the reason why a node with the rule format `format` rejects a rule.
 ///
-/// An older node's parse error is replaced by `TOO_NEW`. An orchestrator has validated the rule, so
-/// the error only means that the node's release is too old.
+/// The parse error of a node with a lower format is replaced by `TOO_NEW`. An orchestrator has
+/// validated the rule, so the error only means that the rule is too new for the node.
 pub(crate) fn reason(rejected: &RejectedRule, format: u32) -> &str {
     if is_too_new(rejected, format) { TOO_NEW } else { &rejected.why }
 }
 
-/// The text that replaces an older node's error about an unknown field.
+/// The text that replaces a node's error about an unknown field.
 const TOO_NEW: &str = "it requires a newer release";
 
 fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {

@@ -20,7 +20,7 @@ pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
         .then(|| Finding::new(Severity::Notice, ProblemKind::FormerKey, text, next))
 }
 
-/// Returns a notice for each token from a release whose tokens could not sign writes at nodes.
+/// Returns a notice for each token that lacks a key to sign writes at nodes.
 pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
     let problem = |holder: &String| {
         let (role, name) = holder.split_once(' ').unwrap_or(("writer", holder));

@@ -95,8 +95,8 @@ pub(super) fn reported_for_rule<'a>(
 /// Whether unreachable relays explain the failures of a target: all attempts came from regions with
 /// nodes that reach no relay of the target's region.
 ///
-/// Nodes of earlier releases attribute such failures to the target. So does any node for requests
-/// that were in flight when the last relay died.
+/// A node attributes such a failure to the target if the request was in flight when the last relay
+/// died.
 pub(super) fn is_hidden_by_relays(
     target: &TargetAddress,
     overview: &Overview,

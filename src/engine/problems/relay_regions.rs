@@ -91,7 +91,7 @@ impl RelayRegions<'_> {
     }
 
     /// Corrects problems that blame a target when the likely cause is that its region has no
-    /// connected relay. Nodes of earlier releases do not report this cause themselves.
+    /// connected relay. The nodes may not have reported this cause themselves.
     pub fn correct_blame(&self, overview: &Overview, problems: &mut [Finding]) {
         for problem in problems {
             let Some(blamed) = &problem.target else { continue };

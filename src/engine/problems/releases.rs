@@ -63,23 +63,23 @@ mod tests {
     #[test]
     fn mixed_version_notice_groups_nodes_by_version() {
         assert_eq!(
-            notice("0.2.0+aa", &["0.1.0", "0.2.0+aa", "0.1.0"]).unwrap(),
-            "the fleet runs mixed versions: 0.2.0+aa at this orchestrator, \
-             0.1.0 at 2 nodes (n0, n2), 0.2.0+aa at n1"
+            notice("1.2.0+aa", &["1.1.0", "1.2.0+aa", "1.1.0"]).unwrap(),
+            "the fleet runs mixed versions: 1.2.0+aa at this orchestrator, \
+             1.1.0 at 2 nodes (n0, n2), 1.2.0+aa at n1"
         );
-        assert!(notice("0.2.0", &["0.1.0"]).is_some(), "only the orchestrator is upgraded");
-        assert!(notice("0.2.0+aa", &["0.2.0+bb"]).is_some(), "the commits differ");
-        let many: Vec<String> = (1..=7).map(|minor| format!("0.{minor}.0")).collect();
+        assert!(notice("1.2.0", &["1.1.0"]).is_some(), "only the orchestrator is upgraded");
+        assert!(notice("1.2.0+aa", &["1.2.0+bb"]).is_some(), "the commits differ");
+        let many: Vec<String> = (1..=7).map(|minor| format!("1.{minor}.0")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        assert!(notice("0.2.0", &many).unwrap().ends_with("0.5.0 at n4, and 2 more"));
+        assert!(notice("1.2.0", &many).unwrap().ends_with("1.5.0 at n4, and 2 more"));
     }
 
     #[test]
     fn fleet_on_single_version_gets_no_notice() {
-        assert_eq!(notice("0.2.0+aa", &[]), None);
-        assert_eq!(notice("0.2.0+aa", &["0.2.0+aa", "0.2.0", ""]), None);
+        assert_eq!(notice("1.2.0+aa", &[]), None);
+        assert_eq!(notice("1.2.0+aa", &["1.2.0+aa", "1.2.0", ""]), None);
         let mut followers = Followers::default();
-        followers.remember(node("replaced", "0.1.0"));
-        assert_eq!(mixed_releases("0.2.0", &followers), None, "that node does not run");
+        followers.remember(node("replaced", "1.1.0"));
+        assert_eq!(mixed_releases("1.2.0", &followers), None, "that node does not run");
     }
 }

@@ -142,7 +142,7 @@ impl SyncSources {
                 continue;
             };
 
-            // Find the nodes that lack the flag, or else those too old to report it.
+            // Find the nodes that lack the flag, or else those that have not reported it yet.
             let connected = || nodes.iter().filter(|it| it.stream.is_some());
             let names = |state| {
                 let nodes = connected().filter(|it| it.balancer.map(has) == state);
@@ -150,8 +150,8 @@ impl SyncSources {
             };
             let (severity, state, lacking) = match (names(Some(false)), names(None)) {
                 (lacking, _) if !lacking.is_empty() => (Severity::Error, "is not set", lacking),
-                (_, older) if older.is_empty() => continue,
-                (_, older) => (Severity::Warning, "may be missing (not reported)", older),
+                (_, unknown) if unknown.is_empty() => continue,
+                (_, unknown) => (Severity::Warning, "may be missing (not reported)", unknown),
             };
 
             let text = format!(

@@ -178,7 +178,7 @@ fn reports_node_missing_proxy_flag_required_by_sync() {
         (protocol, Some(headers), Some("--proxy-protocol is not set at fra1")),
         (headers, Some(headers), None),
         (BalancerSettings::default(), Some(BalancerSettings::default()), None),
-        // An earlier release does not report its flags.
+        // The node has not reported its flags yet.
         (headers, None, Some("Warning")),
         (BalancerSettings::default(), None, None),
     ] {

@@ -317,8 +317,7 @@ impl AccountManager {
 /// Resets the state of a name when the fleet moves to another CA, because failures at the previous
 /// CA no longer apply.
 ///
-/// Writing the record back also stores its `issued_by` field, which is missing from the records of
-/// earlier releases.
+/// Writing the record back also stores its `issued_by` field, which a stored record may lack.
 fn at_new_ca(mut state: ManagedName) -> CertificateRecord {
     if let Some(order) = &mut state.order {
         order.url.clear();

@@ -1,7 +1,6 @@
 //! The secret part of the account's record: its URL, its private key, and the key that replaces it.
 //!
-//! The JSON format is the ACME library's, plus the field `next_keys`. Earlier releases ignore that
-//! field.
+//! The JSON format is the ACME library's, plus the field `next_keys`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -36,7 +35,7 @@ pub(super) struct AccountKey(String);
 
 impl AcmeCredentials {
     /// Decrypts credentials that were encrypted with the current or a previous cluster key. Returns
-    /// `None` if the key file lacks that key, which happens if an earlier release rotated it.
+    /// `None` if the key file lacks that key, because a stored key link may have no account key.
     pub(super) fn open(
         sealed: &Sealed,
         keys: &ClusterKeys,

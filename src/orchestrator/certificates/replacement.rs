@@ -61,8 +61,8 @@ pub(super) async fn replace_after_rotation(
     replace_if(records, cluster, note, |account| has_new_cluster_key(account, cluster)).await
 }
 
-/// Brings forward the replacement of certificates with exposed keys, if it is scheduled too late.
-/// An earlier release postponed such replacements to the CA's renewal window.
+/// Brings forward the replacement of certificates with exposed keys, if it is scheduled too late. A
+/// stored record may postpone such a replacement to the CA's renewal window.
 pub(super) async fn restore_postponed(records: &LedgerRecords) -> Result<(), DriverError> {
     let now = records.clock.wall();
     let mut exposed: Vec<HeldName> = records.certificates().names.into_values().collect();

@@ -68,8 +68,8 @@ impl SharedLog {
         }
     }
 
-    /// Computes the hash of an entry, which the first release did not store. Also returns the etcd
-    /// revision that added the entry.
+    /// Computes the hash of an entry, which a stored base or position may lack. Also returns the
+    /// etcd revision that added the entry.
     ///
     /// In a log that began with a base, the base takes the place of the first entry.
     pub(super) async fn hash_of(&self, number: u64) -> Result<Option<(EntryHash, i64)>, LogError> {

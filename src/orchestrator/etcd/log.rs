@@ -255,8 +255,8 @@ impl SharedLog {
         self.read_newer(last, answer, false).await
     }
 
-    /// Adds the missing hash to a position that the first release stored. Returns `None` if the log
-    /// no longer has that entry.
+    /// Adds the hash to a position that was stored without one. Returns `None` if the log no longer
+    /// has that entry.
     async fn find(&self, last: LogPosition) -> Result<Option<LogPosition>, LogError> {
         let found = self.hash_of(last.number).await?;
         let found = found.filter(|(_, revision)| *revision == last.revision);

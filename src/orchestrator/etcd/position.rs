@@ -14,10 +14,10 @@ pub(crate) struct LogPosition {
     pub(crate) number: u64,
     /// The etcd revision that added the last entry.
     pub(crate) revision: i64,
-    /// The hash of the last entry. In a copy written by the first release, it is `None` until that
-    /// entry is read again.
+    /// The hash of the last entry. If the copy on disk lacks it, it is `None` until that entry is
+    /// read again.
     pub(crate) hash: Option<EntryHash>,
-    /// Whether the etcd key `last` holds `hash`. The first release does not write that key.
+    /// Whether the etcd key `last` holds `hash`. A stored log may lack that key.
     pub(crate) is_named: bool,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Logged {
     pub(crate) revision: i64,
     /// A random id, by which the writer recognises its own entry.
     pub(crate) id: LogId,
-    /// The hash of the previous entry. `None` if the first release wrote this entry.
+    /// The hash of the previous entry. A stored entry may lack it.
     pub(crate) previous: Option<EntryHash>,
     pub(crate) entry: Bytes,
 }
@@ -82,8 +82,8 @@ impl LogPosition {
     }
 
     /// Completes this position with the hash from `last`, the value of the etcd key of that name.
-    /// The hash stays unknown if the value describes another position. That happens because the
-    /// first release appends entries without updating the key.
+    /// The hash stays unknown if the value describes another position, as it does after entries
+    /// without a hash.
     pub(super) fn named_by(self, last: &[u8]) -> LogPosition {
         let hash = last.last_chunk().copied().map(EntryHash);
         let named = LogPosition { hash, is_named: true, ..self };
@@ -94,8 +94,7 @@ impl LogPosition {
         }
     }
 
-    /// Encodes the position for the copy on disk, without its hash, so that the first release can
-    /// read it.
+    /// Encodes the position for the copy on disk, which stores the hash separately.
     pub(crate) fn encode(&self) -> Vec<u8> {
         [&self.log[..], &self.number.to_le_bytes(), &self.revision.to_le_bytes()].concat()
     }
@@ -109,8 +108,8 @@ impl LogPosition {
         }
     }
 
-    /// Decodes the outputs of `encode` and `encode_name`. A `name` that belongs to another position
-    /// is ignored, because the first release does not update it.
+    /// Decodes the outputs of `encode` and `encode_name`. A stored `name` may be missing or belong
+    /// to an earlier position, and is then ignored.
     pub(crate) fn decode(bytes: &[u8], name: Option<&[u8]>) -> Option<LogPosition> {
         let (log, rest) = bytes.split_first_chunk()?;
         let (number, rest) = rest.split_first_chunk()?;
@@ -149,7 +148,7 @@ mod tests {
         assert!(other.after(&next, true).is_none(), "equal numbers, another history");
         assert!(one.after(&logged(3, one.hash, "next"), true).is_none());
 
-        // Entries of the first release have no hash of their predecessor, but later ones do.
+        // A stored entry may lack the hash of its predecessor, although the next one has it.
         let unnamed = logged(2, None, "unnamed");
         assert!(one.after(&unnamed, false).is_none());
         let unnamed = one.after(&unnamed, true).unwrap();
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn log_position_round_trips_in_current_and_legacy_formats() {
+    fn log_position_round_trips_with_and_without_hash() {
         let start = LogPosition::start([9; 16]);
         let position = start.after(&logged(1, start.hash, "one"), false).unwrap();
         let later = position.after(&logged(2, None, "two"), true).unwrap();
@@ -166,7 +165,7 @@ mod tests {
             assert_eq!(LogPosition::decode(&bytes, Some(&name)), Some(position));
         }
 
-        // The first release advances the position, but leaves the hash of an earlier one.
+        // A stored copy may have the hash of an earlier position.
         let read = LogPosition::decode(&later.encode(), Some(&position.encode_name())).unwrap();
         assert_eq!(read, LogPosition { hash: None, is_named: false, ..later });
         assert_eq!(LogPosition::decode(&later.encode(), None), Some(read));

@@ -52,8 +52,8 @@ struct State {
 }
 
 impl UnsafeRules {
-    /// Returns an error for each unsafe rule. While an older node remains, adds the warnings about
-    /// rules that its upgrade will change.
+    /// Returns an error for each unsafe rule. While a node below `SAFE_DEFAULTS_FORMAT` remains,
+    /// adds the warnings about rules that its upgrade will change.
     pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
         let mut found = Vec::clone(&self.problems.load());
         let mut running = followers.iter().filter(|node| !node.shut_down);

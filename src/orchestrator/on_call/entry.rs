@@ -31,7 +31,7 @@ pub(super) struct JournalEntry {
     /// The problem at its worst since `opened`.
     pub(super) problem: ProblemEntry,
     /// What the problem is about, such as a rule or a node, and when it was last seen there. Only
-    /// entries that release 0.5.0 wrote have several subjects.
+    /// stored entries without a `group` have several subjects.
     subjects: BTreeMap<String, u64>,
     /// The id of this entry's group, which is that of its first problem. A group consists of
     /// problems that began together for the same cause.
@@ -76,7 +76,7 @@ impl JournalEntry {
         JournalEntry { problem, hold_ms: MIN_HOLD_MS, ..JournalEntry::default() }
     }
 
-    /// Converts an entry that release 0.5.0 wrote. An open entry is split into one entry per
+    /// Converts a stored entry that has no `group`. An open entry is split into one entry per
     /// subject.
     pub(super) fn migrated(mut self) -> Vec<JournalEntry> {
         if !self.group.is_empty() {

@@ -218,8 +218,8 @@ pub(crate) fn write(
     let write_id = WriteId::parse(&format!("rollout-{}", &hasher.finalize().to_hex()[..32]));
 
     // Force the write, which skips the check that all nodes understand the rules. That was checked
-    // when the rollout began. An older node that has joined since must not block a revert, or new
-    // protection at the other nodes.
+    // when the rollout began. A node with a lower format that has joined since must not block a
+    // revert, or new protection at the other nodes.
     let note = note.forced(true);
     Write { write_id, intents, note, ..Write::default() }
 }

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
     use crate::{Orchestrator, OrchestratorOptions};
 
-    /// Nodes refuse such writes themselves, but not those of earlier releases, or stolen ones.
+    /// Nodes refuse such writes themselves, but a stolen node may not.
     #[tokio::test(flavor = "multi_thread")]
     async fn adopts_only_rules_within_allowed_prefixes_of_node() {
         let home = tempfile::tempdir().unwrap();

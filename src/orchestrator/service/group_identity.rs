@@ -82,9 +82,8 @@ impl Identities {
         checked.map_err(|why| self.refuse_group_token(&why.to_string()))
     }
 
-    /// Logs a refusal and returns `PERMISSION_DENIED`. Earlier releases answer every group token
-    /// with `UNAUTHENTICATED`, so the code lets a node distinguish a refusal from an outdated
-    /// orchestrator.
+    /// Logs a refusal and returns `PERMISSION_DENIED`, which a node treats as a refusal of its
+    /// token.
     fn refuse_group_token(&self, why: &str) -> Status {
         self.log_refusal(why);
         Status::permission_denied(why)

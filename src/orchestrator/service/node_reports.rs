@@ -1,4 +1,4 @@
-//! Streams node reports to other orchestrators. The released name of the service is `RelayService`.
+//! Streams node reports to other orchestrators. On the wire, the service is named `RelayService`.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;

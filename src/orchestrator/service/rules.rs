@@ -408,8 +408,8 @@ fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[RolloutRules
     }
 }
 
-/// Returns a page of the versions that are older than `after`. Clients of the first release do not
-/// paginate and send no page size, so their page has no byte limit.
+/// Returns a page of the versions that are older than `after`. A client that sends no page size may
+/// not paginate, so its page has no byte limit.
 fn history_page(
     entries: &[HistoryEntry],
     after: Option<HistoryCursor>,

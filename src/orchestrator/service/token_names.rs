@@ -41,7 +41,7 @@ impl Identities {
         }
 
         // Refuse a name of another issuer or of a node. Also refuse the names of the new token's
-        // own issuers: tokens from before release 0.3.0 have no record, so `owners` may miss them.
+        // own issuers: a valid token may have no record, so `owners` may miss them.
         let is_taken = !owners.is_empty()
             || own.contains(&name.as_str())
             || self.is_node_name(&holder_name(name)?, &tokens);

@@ -1,9 +1,8 @@
 //! The store's tables for merges. One archives the rule versions that lost a merge. The other lists
 //! the known heads, which identify the ledger states whose content is already in this ledger.
 //!
-//! Both tables are optional, because the first release did not have them. An archived version stays
-//! until an operator restores or discards it, or until it is evicted because the archive exceeds
-//! `MAX_VERSIONS`.
+//! A store may lack both tables. An archived version stays until an operator restores or discards
+//! it, or until it is evicted because the archive exceeds `MAX_VERSIONS`.
 
 use redb::{
     AccessGuard, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
@@ -149,7 +148,7 @@ pub(crate) fn write_known(
 }
 
 /// Reads the heads whose content the ledger already includes, from its own history or from merges.
-/// A store of the first release has none.
+/// A store may lack their table.
 pub(crate) fn read_known(transaction: &ReadTransaction) -> Result<KnownHeads, StoreError> {
     let mut known = KnownHeads::default();
     let Some(table) = open_table(transaction, HEADS)? else { return Ok(known) };

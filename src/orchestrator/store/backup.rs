@@ -3,8 +3,8 @@
 //! Between two commits the file is a consistent database, as after a crash. A lock on the data
 //! directory holds commits back during the copy.
 //!
-//! Earlier releases and some file systems ignore that lock. Every commit changes the file's header,
-//! so a copy is accepted only if the header has stayed the same.
+//! Some file systems ignore that lock. Every commit changes the file's header, so a copy is
+//! accepted only if the header has stayed the same.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek};

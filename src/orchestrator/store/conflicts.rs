@@ -1,7 +1,7 @@
 //! Tracks the rules that were edited on both sides of a partition, until they are written again.
 //!
-//! The table holds only rule ids, because the losing version is in the rule's history. Earlier
-//! releases do not update the table, so each entry is checked against the history when it is read.
+//! The table holds only rule ids, because the losing version is in the rule's history. A stored
+//! table may be outdated, so each entry is checked against the history when it is read.
 
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};

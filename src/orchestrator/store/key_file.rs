@@ -196,8 +196,8 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
 
     for link in &keys.links {
         let mut bytes = encode_key_link(link);
-        // The account key is stored inside the link, because earlier releases refuse unknown lines
-        // but ignore unknown fields.
+        // The account key is stored inside the link, because readers of the file refuse unknown
+        // lines but ignore unknown fields.
         if let Some(key) = keys.previous_account_keys.get(&link.serial) {
             bytes.extend(encode_previous_account_key(&key.bytes()));
         }

@@ -1,7 +1,7 @@
 //! The store's tables of nodes: the hellos of known nodes, the nodes that have shut down normally,
 //! and the forgotten relays.
 //!
-//! The last two tables are optional, because not all releases have them.
+//! A store may lack the last two tables.
 
 use std::collections::BTreeSet;
 

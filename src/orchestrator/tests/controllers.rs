@@ -50,9 +50,9 @@ async fn watch_rejects_foreign_or_future_position() {
     }
 
     let mut writer = client.clone();
-    let of_released_client = after(Position { revision: 2, fleet: 0, ..own });
+    let without_fleet = after(Position { revision: 2, fleet: 0, ..own });
     let (watch, _) =
-        tokio::join!(client.watch_rules(of_released_client), writer.put_rule(put("b", 9001)));
+        tokio::join!(client.watch_rules(without_fleet), writer.put_rule(put("b", 9001)));
     writer.put_rule(put("c", 9001)).await.unwrap();
     assert_eq!(ids(&watch.unwrap().into_inner().message().await.unwrap().unwrap().rules), ["c"]);
     orchestrator.shutdown().await;

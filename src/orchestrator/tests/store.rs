@@ -222,7 +222,7 @@ fn store_from_newer_release_is_rejected_unmodified() {
     assert_eq!(fs::read(&path).unwrap(), newer, "nothing is written");
 
     set(None);
-    Store::open(home.path(), home.path()).expect("the first release wrote no format").store.close();
+    Store::open(home.path(), home.path()).expect("a store may lack a format").store.close();
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn store_and_backups_are_readable_only_by_owner() {
     let path = home.path().join(STORE_FILE);
     Store::open(home.path(), home.path()).unwrap().store.close();
     assert_eq!(mode(&path), 0o600);
-    // As an earlier release left it.
+    // An existing store may be readable by others.
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     Store::open(home.path(), home.path()).unwrap().store.close();
     assert_eq!(mode(&path), 0o600);

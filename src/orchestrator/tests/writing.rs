@@ -334,7 +334,7 @@ async fn history_pagination_is_stable_across_writes() {
         })
     };
 
-    // Clients of the first release send no page size.
+    // A client may send no page size.
     assert_eq!(page(0, "").await.unwrap(), (vec![5, 4, 3, 2, 1], String::new()));
 
     let (first, token) = page(2, "").await.unwrap();

@@ -1,8 +1,8 @@
 //! A rate limit of an active rule, which maps each request to its buckets.
 //!
-//! Invariant: every request of a fleet-wide limit is counted under the same bucket id as in release
-//! 870e675, so that nodes of different releases share the limit. That id changes with the rate. It
-//! is also the same for a client at `10.0.0.1` and for one whose key is the text `10.0.0.1`.
+//! Invariant: the derivation of the bucket id of a fleet-wide limit never changes, because all
+//! nodes must count a request under the same id. That id changes with the rate. It is also the same
+//! for a client at `10.0.0.1` and for one whose key is the text `10.0.0.1`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -99,8 +99,8 @@ pub struct ClientBuckets {
 /// client and the key of another.
 #[derive(Clone, Copy, Debug)]
 pub struct AmbiguousBuckets {
-    /// The bucket in which nodes of release 870e675 count both clients with this name, because they
-    /// cannot tell a key from an address.
+    /// The bucket in which all nodes count both clients with this name. Its id does not distinguish
+    /// a key from an address.
     pub common: BucketId,
     /// The `ClientBuckets::own` bucket of the other client with the same name.
     pub namesake: BucketId,
@@ -328,29 +328,29 @@ mod tests {
         assert_eq!(by_host.reported(&client(name, true)), name);
     }
 
-    /// Nodes of all releases have to agree on it, or a shared limit counts a client twice.
+    /// All nodes have to agree on the ids, or a shared limit counts a client twice.
     #[test]
-    fn bucket_ids_are_stable_across_releases() {
+    fn bucket_ids_never_change() {
         let own = blake3::hash(b"shop\n0\n5/min\n5");
-        let released = |name: &str| {
+        let expected = |name: &str| {
             let hash = blake3::hash(&[own.as_bytes(), name.as_bytes()].concat());
             BucketId(*hash.as_bytes().first_chunk().unwrap())
         };
         let by_header = limit(ClientKey::Header("x-api-key".to_owned()));
 
-        assert_eq!(by_header.buckets(&client("secret", true)).own, released("secret"));
+        assert_eq!(by_header.buckets(&client("secret", true)).own, expected("secret"));
         for long in [32, 33, 2_000].map(|length| "k".repeat(length)) {
-            assert_eq!(by_header.buckets(&client(&long, true)).own, released(&long));
+            assert_eq!(by_header.buckets(&client(&long, true)).own, expected(&long));
         }
 
         let address = "198.51.100.7";
         assert_eq!(
             limit(ClientKey::Address).buckets(&client(address, false)).own,
-            released(address)
+            expected(address)
         );
         for is_key in [true, false] {
             let ambiguous = by_header.buckets(&client(address, is_key)).ambiguous.unwrap();
-            assert_eq!(ambiguous.common, released(address));
+            assert_eq!(ambiguous.common, expected(address));
         }
     }
 

@@ -1,7 +1,6 @@
 //! How reports name a client of a rate limit without giving away its API key or session cookie.
 //!
-//! Invariant: `redact` is idempotent. It can therefore be applied to any report, whether or not the
-//! reporting node's release has already redacted it.
+//! Invariant: `redact` is idempotent, so it can be applied to a name that is already redacted.
 
 use std::net::IpAddr;
 

@@ -34,7 +34,7 @@ pub(super) fn compressed(tag: &HeaderValue, coding: Coding) -> Option<HeaderValu
     HeaderValue::from_bytes(&parts.concat()).ok()
 }
 
-/// The weak form of a strong tag, which earlier releases gave to compressed responses.
+/// The weak form of a strong tag, which a browser may have stored with a compressed response.
 pub(super) fn weakened(tag: &HeaderValue) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&[WEAK, tag.as_bytes()].concat()).ok()
 }

@@ -36,8 +36,8 @@ impl Normal for Size {
 /// Parses a duration in the format of the Gateway API (GEP-2257), such as `1m30s`: one to four
 /// numbers of at most five digits, each with its unit.
 ///
-/// It also takes `d` for 24 hours. That unit is never printed, because earlier releases do not read
-/// it.
+/// It also takes `d` for 24 hours. That unit is never printed, because the printed form is part of
+/// the stored bytes of rules.
 pub fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
     parse_duration_for(text, |_| true)
 }

@@ -45,7 +45,7 @@ fn unchanged() -> ReadState {
     ReadState::of_write(Arc::new(|_, _| true))
 }
 
-/// A rule as an earlier release has stored it.
+/// A stored rule that the checks of a write would refuse.
 fn stored_with_unconditional_allow() -> ParsedRule {
     let allow = json!([{ "methods": ["GET"] }, {}]);
     let data = json!({ "respond": {}, "filters": [{ "access": { "allow": allow } }] });

@@ -1,7 +1,7 @@
 //! The encoding of a rule during a rollout, in which a new version takes over in stages.
 //!
-//! The rollout is appended to the old version as one more field. Releases without rollouts ignore
-//! that field or refuse the rule, and in both cases keep the old version.
+//! The rollout is appended to the old version as one more field, so a reader that ignores that
+//! field sees the old version.
 //!
 //! Invariant: `decode` returns the same bytes for each version that `encode` received.
 
@@ -34,7 +34,7 @@ pub struct StagedData {
 struct RolloutTrailer {
     #[prost(message, optional, tag = "13")]
     rollout: Option<proto::Rollout>,
-    // These fields are outside `Rollout`, because earlier releases refuse unknown fields inside it.
+    // These fields are stored beside `Rollout`, because nodes refuse unknown fields inside it.
     #[prost(string, tag = "101")]
     unclear: String,
     #[prost(uint64, tag = "102")]
@@ -213,13 +213,13 @@ mod tests {
     }
 
     #[test]
-    fn rollout_encoding_round_trips_and_is_backward_compatible() {
+    fn rollout_encoding_round_trips_and_reads_as_old_version() {
         for old in [Some(data("old")), None] {
             let staged = staged(old.clone());
             let bytes = encode(&staged);
             assert_eq!(decode(&bytes), Ok(Some(staged)));
             if let Some(old) = &old {
-                // The generated code of any release ignores fields that it does not know.
+                // Generated code ignores fields that it does not know.
                 let seen = proto::RuleData::decode(&bytes[..]).unwrap();
                 assert_eq!(seen, proto::RuleData::decode(&old[..]).unwrap());
             }

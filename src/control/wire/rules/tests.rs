@@ -42,7 +42,7 @@ fn detects_site_that_protects_its_own_auth_service() {
     }
 }
 
-/// Otherwise an orchestrator of an earlier release would issue pools as hosts.
+/// Pools are stored among a token's hosts, and must not grant access to a host.
 #[test]
 fn pool_permission_never_parses_as_host_pattern() {
     let pools = ["*", "80", "prod", "prod/*"].map(str::to_owned);

@@ -112,7 +112,7 @@ impl Follower {
         sighted.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
     }
 
-    /// Whether the node stays drained after a restart. `None` if its release does not support that.
+    /// Whether the node stays drained after a restart. `None` until the node has reported that.
     pub fn keeps_drain(&self) -> Option<bool> {
         self.keeps_drain
     }

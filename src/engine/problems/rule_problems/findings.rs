@@ -168,8 +168,8 @@ impl RuleIncident<'_> {
         (!former.is_empty() && !self.may_restore_targets).then(|| named(&former, "targets"))
     }
 
-    /// The commonest status of the bad requests, or else the `last` one. Older nodes, and those with
-    /// few requests, report only that. It is 0 if the status does not show the fault.
+    /// The commonest status of the bad requests, or else the `last` one. Nodes with few requests
+    /// report only that. It is 0 if the status does not show the fault.
     fn status(&self, last: u16) -> u16 {
         self.location.value(Dimension::Status).and_then(|it| it.parse().ok()).unwrap_or(last)
     }

@@ -103,10 +103,10 @@ async fn keeps_old_account_key_until_rollover_succeeds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn creates_new_acme_account_when_rollover_is_impossible() {
-    for is_rotated_by_earlier_release in [false, true] {
+    for lacks_account_key in [false, true] {
         let (home, authority) = with_certificate().await;
         rotate_keys(home.path()).unwrap();
-        if is_rotated_by_earlier_release {
+        if lacks_account_key {
             let file = KeyFile::within(home.path());
             let mut keys = file.settled().unwrap().unwrap();
             keys.previous_account_keys.clear();
@@ -125,7 +125,7 @@ async fn creates_new_acme_account_when_rollover_is_impossible() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reissues_certificates_after_switching_ca() {
     let (home, staging) = with_certificate().await;
-    // Earlier releases do not record the CA of a certificate.
+    // A stored record may lack the CA of its certificate.
     let orchestrator = start(home.path(), &staging).await;
     let records = &orchestrator.shared().records;
     let state = records.certificates().names.remove(NAME).unwrap().state;

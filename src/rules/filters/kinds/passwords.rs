@@ -37,8 +37,8 @@ pub fn read_line(line: &str) -> Result<User, InvalidValue> {
     Ok(user)
 }
 
-/// Reads a `NAME:HASH` line without limiting its cost. An earlier release may have accepted the
-/// rule with any cost, and the rule's other users must still be able to authenticate.
+/// Reads a `NAME:HASH` line without limiting its cost. A stored rule may have a hash of any cost,
+/// and the rule's other users must still be able to authenticate.
 pub(crate) fn read_accepted_line(line: &str) -> Result<User, InvalidValue> {
     let line = line.trim();
     let Some((name, hash)) = line.split_once(':').filter(|(name, _)| !name.is_empty()) else {

@@ -56,7 +56,6 @@ pub(super) fn read(
         targets(data, entries, findings).map(Action::Forward),
         redirect(data, matching, findings).map(Action::Redirect),
         fixed_response(data, ("respond", 200), findings).map(Action::Respond),
-        // Releases without `maintenance` see such a rule as having no action, and refuse it.
         fixed_response(data, ("maintenance", 503), findings).map(Action::Maintenance),
         data.section("site", findings).map(|_| Action::Site),
         readiness::ready(data, findings).map(Action::Ready),

@@ -1,7 +1,7 @@
 //! Reads `internal`, and checks the rules that delegate requests to internal rules.
 //!
-//! An internal rule is stored with a host that no client requests. Without a host, releases that do
-//! not know the field would take it for a rule of every host, and might refuse their requests.
+//! An internal rule is stored with a host that no client requests. Without a host, a program that
+//! does not know the field, such as an API client, would take it for a rule of every host.
 
 use tradewind_model::limits::NAMED_RULES;
 use tradewind_model::rule::{Action, Filter, HostPattern, Internal, Rule};
@@ -160,7 +160,10 @@ mod tests {
         assert_eq!(rule_from_proto(sent.clone()).unwrap(), parsed);
         sent.data.as_mut().unwrap().internal = None;
         let hosts = rule_from_proto(sent).unwrap().rule.hosts;
-        assert!(!hosts.is_empty(), "an older client turns it into a rule for every host");
+        assert!(
+            !hosts.is_empty(),
+            "a client that drops the field turns it into a rule for every host"
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! A write that introduces such a `hazard` is refused (`write_check`). Stored rules keep running,
 //! and `validate` and `check` report them. Each kind of hazard has a module, which reads the
-//! `facts` of rules. `upgrade` lists the rules that nodes of 0.7.0 treat differently.
+//! `facts` of rules. `upgrade` lists the rules that nodes of rule format 20 treat differently.
 
 pub mod facts;
 pub mod hazard;

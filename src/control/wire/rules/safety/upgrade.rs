@@ -1,4 +1,4 @@
-//! Lists the rules that behave differently once their nodes are upgraded from 0.7.0.
+//! Lists the rules that behave differently once their nodes are upgraded from rule format 20.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::outline::host_text;
@@ -14,7 +14,7 @@ use super::hidden_settings::visit_rivals;
 /// The lowest rule format of the nodes that have the new behaviour.
 pub const SAFE_DEFAULTS_FORMAT: u32 = 21;
 
-/// A difference in how nodes of 0.7.0 and later nodes treat a rule.
+/// A difference in how nodes below `SAFE_DEFAULTS_FORMAT` and later nodes treat a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpgradeChange {
     pub kind: ChangeKind,
