@@ -4,7 +4,7 @@ use tokio::sync::oneshot;
 use tradewind_control::wire::rules::readiness::NoHealthCheck;
 use tradewind_control::wire::rules::safety::write_check::UnsafeWrite;
 use tradewind_engine::commits::recovery::{Consent, Offer, RecoverError, Recovered};
-use tradewind_engine::commits::write::{Answer, Write};
+use tradewind_engine::commits::write::{Write, WriteResponse};
 use tradewind_engine::commits::write_error::WriteError;
 use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_model::ids::{NodeId, RuleId};
@@ -22,7 +22,7 @@ use crate::indexes::ports::PortError;
 pub(crate) enum DriverCommand {
     /// A write. If the author's token is limited to certain hosts, it comes with a `HostClaim` that
     /// the driver checks first.
-    Write(Write, Option<Box<HostClaim>>, oneshot::Sender<Result<Answer, DriverError>>),
+    Write(Write, Option<Box<HostClaim>>, oneshot::Sender<Result<WriteResponse, DriverError>>),
     /// Rule versions that were written at a node (overrides), for the orchestrator to adopt. While
     /// writes are blocked by a fence, the reply is empty and the node keeps them.
     HandIn(Vec<Override>, oneshot::Sender<Vec<Settled>>),
@@ -57,7 +57,7 @@ pub(crate) enum DriverCommand {
 pub(crate) enum CommandReply {
     /// The command has no result value.
     Done,
-    Write(Result<Answer, DriverError>),
+    Write(Result<WriteResponse, DriverError>),
     HandIn(Vec<Settled>),
     Forget(Result<Forgetting, DriverError>),
     Discard(Result<u64, DriverError>),

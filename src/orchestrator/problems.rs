@@ -20,7 +20,7 @@ use tradewind_engine::problems::assessment::presentation::{lines, rank};
 use tradewind_engine::problems::assessment::{UrgencyContext, assess};
 use tradewind_engine::problems::auth_problems::auth_problems;
 use tradewind_engine::problems::credentials::{
-    former_key_problem, old_token_problems, peer_auth_problem,
+    old_token_problems, peer_auth_problem, previous_key_problem,
 };
 use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
@@ -130,12 +130,12 @@ pub(crate) fn problems_of(
     let view = shared.records.view();
 
     // Check whether writes are accepted.
-    let trouble = shared.records.trouble();
+    let store_error = shared.records.trouble();
     // Do not report that the log is unread if a failure of the store already explains why.
-    let is_reported = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
+    let is_reported = |fence: &&Fence| store_error.is_none() || **fence != Fence::Unread;
     let mut problems: Vec<Finding> = view.fence.iter().filter(is_reported).map(fenced).collect();
-    let store_works = trouble.is_none();
-    problems.extend(trouble.map(|why| store_error_problem(&shared.dependencies, why)));
+    let store_works = store_error.is_none();
+    problems.extend(store_error.map(|why| store_error_problem(&shared.dependencies, why)));
 
     // Check the disk, the other orchestrators and the pools.
     let full_disk = shared.dependencies.full_disk().map(full_disk);
@@ -174,7 +174,7 @@ pub(crate) fn problems_of(
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, &traffic.imminent_expiries(now), wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));
-        problems.extend(former_key_problem(
+        problems.extend(previous_key_problem(
             &shared.cluster.users_of_former_keys(&shared.fleet.followers()),
         ));
         problems.extend(old_token_problems(&shared.cluster.token.users_of_old_tokens()));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinError;
-use tradewind_engine::commits::write::{Answer, Write};
+use tradewind_engine::commits::write::{Write, WriteResponse};
 use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::ids::Revision;
 use tradewind_model::limits;
@@ -49,7 +49,7 @@ pub(crate) struct LedgerRecords {
     pub(crate) targets: TargetIndex,
     /// Why the disk or the shared log accepts no writes at present. A fence in the view may block
     /// writes even if this is `None`.
-    pub(crate) trouble: Mutex<Option<String>>,
+    pub(crate) store_error: Mutex<Option<String>>,
     /// Whether writes wait for nodes to report: after a start, and while their ledgers are merged.
     pub(crate) awaits_nodes: watch::Sender<bool>,
     pub(crate) clock: Clock,
@@ -81,7 +81,7 @@ impl LedgerRecords {
             sites: SitesIndex::default(),
             search: SearchIndex::default(),
             targets: TargetIndex::default(),
-            trouble: Mutex::default(),
+            store_error: Mutex::default(),
             clock,
         }
     }
@@ -118,17 +118,17 @@ impl LedgerRecords {
     }
 
     /// Commits one write through the driver.
-    pub(crate) async fn write(&self, write: Write) -> Result<Answer, DriverError> {
+    pub(crate) async fn write(&self, write: Write) -> Result<WriteResponse, DriverError> {
         self.ask(|reply| DriverCommand::Write(write, None, reply)).await?
     }
 
     /// Why the store accepts no writes at present, or `None` if it works.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.trouble.locked().clone()
+        self.store_error.locked().clone()
     }
 
-    pub(crate) fn set_store_error(&self, trouble: Option<String>) {
-        *self.trouble.locked() = trouble;
+    pub(crate) fn set_store_error(&self, store_error: Option<String>) {
+        *self.store_error.locked() = store_error;
     }
 
     /// The commits of the last hour, newest first.

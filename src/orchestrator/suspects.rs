@@ -63,8 +63,9 @@ pub(super) fn versions(
     versions.extend(services.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
 
     // Add the rules that have incidents, and their pools.
-    let troubled: Vec<RuleId> = traffic.rules_with_incidents(now).cloned().collect();
-    let sources: BTreeSet<&RuleId> = troubled.iter().flat_map(|id| sources(id, rules)).collect();
+    let with_incidents: Vec<RuleId> = traffic.rules_with_incidents(now).cloned().collect();
+    let sources: BTreeSet<&RuleId> =
+        with_incidents.iter().flat_map(|id| sources(id, rules)).collect();
     versions
         .extend(sources.into_iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use tradewind_engine::commits::sequencer::{
-    Answer, Intent, IntentResult, Outcome, RuleHistoryEntry, Write,
+    Intent, IntentResult, Outcome, RuleHistoryEntry, Write, WriteResponse,
 };
 use tradewind_engine::commits::write_memory::{Remembered, WritePrint};
 use tradewind_engine::protection::warnings::Warning;
@@ -73,8 +73,8 @@ pub fn write_from_apply(
     let mut renamed = BTreeMap::new();
     for (index, write) in request.writes.into_iter().enumerate() {
         let at = format!("/writes/{index}");
-        let former = (!write.renamed_from.is_empty()).then(|| rule_id(&write.renamed_from));
-        let former = former.and_then(|id| findings.take(&format!("{at}/renamed_from"), id));
+        let previous = (!write.renamed_from.is_empty()).then(|| rule_id(&write.renamed_from));
+        let previous = previous.and_then(|id| findings.take(&format!("{at}/renamed_from"), id));
         let Some(intent) = read_intent(write, &at, &format!("{at}/put"), &mut state, &mut findings)
         else {
             continue;
@@ -84,7 +84,7 @@ pub fn write_from_apply(
             let detail = format!("rule {} appears more than once in this request", intent.id);
             findings.note(&at, ProblemCode::Duplicate, detail);
         }
-        renamed.extend(former.map(|former| (intent.id.clone(), former)));
+        renamed.extend(previous.map(|previous| (intent.id.clone(), previous)));
         intents.push(intent);
     }
 
@@ -150,7 +150,7 @@ pub fn read_rule_id(text: &str) -> Result<RuleId, Problems> {
     findings.finish(id)
 }
 
-pub fn apply_response(answer: &Answer) -> proto::ApplyRulesResponse {
+pub fn apply_response(answer: &WriteResponse) -> proto::ApplyRulesResponse {
     proto::ApplyRulesResponse {
         results: answer.results.iter().map(result_message).collect(),
         position: Some((&answer.position).into()),
@@ -168,7 +168,7 @@ pub fn add_warnings(results: &mut [proto::RuleResult], warnings: Vec<Warning>) {
     }
 }
 
-pub fn put_response(answer: &Answer) -> proto::PutRuleResponse {
+pub fn put_response(answer: &WriteResponse) -> proto::PutRuleResponse {
     let result = answer.results.first().map(result_message);
     proto::PutRuleResponse { result, position: Some((&answer.position).into()) }
 }
@@ -189,7 +189,7 @@ pub fn decode_remembered(bytes: &[u8]) -> Result<Remembered, WireError> {
 
     let position = field::required(message.position.as_ref(), "position")?;
     let results = message.results.iter().map(read_result).collect::<Result<_, _>>()?;
-    let answer = Answer { results, position: position.try_into()? };
+    let answer = WriteResponse { results, position: position.try_into()? };
     Ok(Remembered { answer, print: beside.print.try_into().ok().map(WritePrint) })
 }
 
@@ -378,7 +378,7 @@ mod tests {
             previous: 7,
             outcome,
         };
-        let answer = Answer {
+        let answer = WriteResponse {
             results: vec![result(Outcome::Written), result(Outcome::Retired)],
             position: Position { epoch: Epoch(2), revision: Revision(48) },
         };

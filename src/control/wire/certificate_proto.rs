@@ -128,7 +128,7 @@ mod tests {
                 renew: WallTime(6),
                 revoke: true,
                 issued_by: "https://ca.example/dir".to_owned(),
-                to_revoke: vec![Bytes::from_static(b"former leaf")],
+                to_revoke: vec![Bytes::from_static(b"previous leaf")],
                 challenge: Challenge::Dns,
                 ..ManagedName::new("shop.example.com", NameOrigin::Rule)
             }),

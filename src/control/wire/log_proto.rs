@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_engine::commits::known_heads::{KnownHeads, Line};
+use tradewind_engine::commits::known_heads::{HeadOrigin, KnownHeads};
 use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_model::ids::{RuleId, WriteId};
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -302,7 +302,7 @@ fn known_to_proto(known: &KnownHeads) -> proto::LogHeads {
     let heads = known.iter().map(|(position, fingerprint, line)| proto::LogKnownHead {
         position: Some((&position).into()),
         fingerprint: Bytes::copy_from_slice(&fingerprint.0),
-        own: line == Line::Own,
+        own: line == HeadOrigin::Own,
     });
     proto::LogHeads { heads: heads.collect() }
 }
@@ -312,7 +312,7 @@ fn known_from_proto(heads: &proto::LogHeads) -> Result<KnownHeads, WireError> {
     for head in &heads.heads {
         let position: Position = Required.read(&head.position, "position")?;
         let fingerprint = field::exact(&head.fingerprint, "fingerprint")?;
-        let line = if head.own { Line::Own } else { Line::Merged };
+        let line = if head.own { HeadOrigin::Own } else { HeadOrigin::Merged };
         known.restore(position.epoch.0, position.revision.0, fingerprint, line);
     }
     Ok(known)

@@ -9,7 +9,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::{Head, Position, SignedHead};
 use tradewind_model::ledger::trust::Trust;
 
-use super::known_heads::{KnownHeads, Line};
+use super::known_heads::{HeadOrigin, KnownHeads};
 
 /// The reason why an orchestrator refuses all writes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -155,8 +155,8 @@ pub(super) fn classify_head(theirs: &Head, ledger: &Ledger, known: &KnownHeads) 
     let own = ledger.head();
     match known.line(theirs) {
         _ if theirs == own => HeadVerdict::Behind,
-        Some(Line::Own) => HeadVerdict::Behind,
-        Some(Line::Merged) => HeadVerdict::Merged,
+        Some(HeadOrigin::Own) => HeadVerdict::Behind,
+        Some(HeadOrigin::Merged) => HeadVerdict::Merged,
         None if theirs.position() > own.position() => HeadVerdict::Ahead,
         None if theirs.position() == own.position() => HeadVerdict::Forked,
         None if known.contradicts(theirs) || !ledger.may_pass_through(theirs) => {

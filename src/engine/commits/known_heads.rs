@@ -16,12 +16,12 @@ const MAX_HEADS: usize = 16_384;
 /// The heads whose content the orchestrator's ledger contains, or once contained.
 #[derive(Clone, Debug, Default)]
 pub struct KnownHeads {
-    heads: OrdMap<(Position, Fingerprint), Line>,
+    heads: OrdMap<(Position, Fingerprint), HeadOrigin>,
 }
 
 /// How a known head relates to the orchestrator's ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Line {
+pub enum HeadOrigin {
     /// The ledger once had this head. A node that holds it can continue with a delta.
     Own,
     /// The head was merged from another history. A node that holds it needs the whole ledger
@@ -31,7 +31,7 @@ pub enum Line {
 
 impl KnownHeads {
     /// Remembers a head. Returns the head that was evicted to make room, if any.
-    pub fn insert(&mut self, head: &Head, line: Line) -> Option<(Position, Fingerprint)> {
+    pub fn insert(&mut self, head: &Head, line: HeadOrigin) -> Option<(Position, Fingerprint)> {
         self.heads.insert((head.position(), head.fingerprint), line);
         if self.heads.len() <= MAX_HEADS {
             return None;
@@ -44,16 +44,16 @@ impl KnownHeads {
 
     /// Marks all heads as merged, because the orchestrator now continues another history.
     pub fn leave_line(&mut self) {
-        let merged = self.heads.keys().map(|key| (*key, Line::Merged));
+        let merged = self.heads.keys().map(|key| (*key, HeadOrigin::Merged));
         self.heads = merged.collect();
     }
 
     /// Adds the heads that another orchestrator knew. `last` says how the newest of them relates to
     /// this ledger. If it is `Merged`, all of them are added as merged.
-    pub(super) fn join(&mut self, other: &KnownHeads, last: Line) {
+    pub(super) fn join(&mut self, other: &KnownHeads, last: HeadOrigin) {
         for (key, line) in &other.heads {
-            let line = if last == Line::Own { *line } else { Line::Merged };
-            if line == Line::Own || !self.heads.contains_key(key) {
+            let line = if last == HeadOrigin::Own { *line } else { HeadOrigin::Merged };
+            if line == HeadOrigin::Own || !self.heads.contains_key(key) {
                 self.heads.insert(*key, line);
             }
         }
@@ -66,16 +66,16 @@ impl KnownHeads {
     }
 
     /// Returns how `head` relates to the ledger, or `None` if the head is unknown.
-    pub fn line(&self, head: &Head) -> Option<Line> {
+    pub fn line(&self, head: &Head) -> Option<HeadOrigin> {
         self.heads.get(&(head.position(), head.fingerprint)).copied()
     }
 
     /// Whether the orchestrator's own history had different content at the position of `head`.
     ///
-    /// Every head that was published since the lowest `Line::Own` head is known, so an unknown head
+    /// Every head that was published since the lowest `HeadOrigin::Own` head is known, so an unknown head
     /// in that range is a contradiction.
     pub fn contradicts(&self, head: &Head) -> bool {
-        let lowest = self.heads.iter().find(|(_, line)| **line == Line::Own);
+        let lowest = self.heads.iter().find(|(_, line)| **line == HeadOrigin::Own);
         let covered = lowest.is_some_and(|((position, _), _)| *position <= head.position());
         covered && self.line(head).is_none()
     }
@@ -91,12 +91,12 @@ impl KnownHeads {
     }
 
     /// Iterates over all known heads, so that they can be stored.
-    pub fn iter(&self) -> impl Iterator<Item = (Position, Fingerprint, Line)> + '_ {
+    pub fn iter(&self) -> impl Iterator<Item = (Position, Fingerprint, HeadOrigin)> + '_ {
         self.heads.iter().map(|((position, fingerprint), line)| (*position, *fingerprint, *line))
     }
 
     /// Adds a head that was stored before a restart.
-    pub fn restore(&mut self, epoch: u64, revision: u64, fingerprint: [u8; 32], line: Line) {
+    pub fn restore(&mut self, epoch: u64, revision: u64, fingerprint: [u8; 32], line: HeadOrigin) {
         let position = Position { epoch: Epoch(epoch), revision: Revision(revision) };
         self.heads.insert((position, Fingerprint(fingerprint)), line);
     }

@@ -10,7 +10,7 @@ use tradewind_model::moment::WallTime;
 
 use super::fence::Fence;
 use super::history_entry::RuleHistoryEntry;
-use super::known_heads::Line;
+use super::known_heads::HeadOrigin;
 use super::recovery::Offer;
 use super::sequencer::Commits;
 use super::write_memory::Remembered;
@@ -45,7 +45,7 @@ impl Commits {
 
         // Take over the copy's known heads. If its newest head is part of this history, so are the
         // heads that led to it.
-        let line = self.known.line(copy.ledger.head()).unwrap_or(Line::Merged);
+        let line = self.known.line(copy.ledger.head()).unwrap_or(HeadOrigin::Merged);
         self.known.join(&copy.known, line);
 
         for (node, author) in &copy.pinned {

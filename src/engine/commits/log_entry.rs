@@ -9,7 +9,7 @@ use tradewind_model::ledger::key::{KeyLink, PublicKey};
 
 use super::fence::Fence;
 use super::history_entry::RuleHistoryEntry;
-use super::known_heads::{KnownHeads, Line};
+use super::known_heads::{HeadOrigin, KnownHeads};
 use super::sequencer::Commits;
 use super::write_memory::Remembered;
 
@@ -109,7 +109,7 @@ impl Commits {
         // Update the state that is kept beside the ledger.
         match &entry.known {
             Some(known) => self.restore_known(known.clone()),
-            None => drop(self.known.insert(self.ledger.head(), Line::Own)),
+            None => drop(self.known.insert(self.ledger.head(), HeadOrigin::Own)),
         }
         for (node, key) in &entry.pinned {
             self.pin(node.clone(), *key);

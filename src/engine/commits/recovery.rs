@@ -21,7 +21,7 @@ use tradewind_model::moment::WallTime;
 
 use super::fence::{Fence, HeadVerdict, classify_head, judge_head};
 use super::history_entry::{HistoryKind, RuleHistoryEntry};
-use super::known_heads::{KnownHeads, Line};
+use super::known_heads::{HeadOrigin, KnownHeads};
 use super::sequencer::{Commits, unsigned};
 use super::unmerged::UNKNOWN_FINGERPRINT;
 use crate::merge::{Merge, merge};
@@ -106,7 +106,7 @@ impl Commits {
     /// Replaces the known heads with stored ones, and adds the current head.
     pub fn restore_known(&mut self, known: KnownHeads) {
         self.known = known;
-        self.known.insert(self.ledger.head(), Line::Own);
+        self.known.insert(self.ledger.head(), HeadOrigin::Own);
     }
 
     /// Records that `node` holds this head. Returns whether the head is ahead or forked, in which
@@ -172,7 +172,10 @@ impl Commits {
             }));
         }
 
-        self.known.insert(&theirs.head, if keeps_own_history { Line::Merged } else { Line::Own });
+        self.known.insert(
+            &theirs.head,
+            if keeps_own_history { HeadOrigin::Merged } else { HeadOrigin::Own },
+        );
         self.end_fence();
         Ok(filed)
     }
@@ -188,7 +191,7 @@ impl Commits {
         let ledger = merged.commit(epoch, now, branch, |head| unsigned(head, self.key))?;
 
         if merged.base.head() != self.ledger.head() {
-            self.known.insert(self.ledger.head(), Line::Own);
+            self.known.insert(self.ledger.head(), HeadOrigin::Own);
             self.known.leave_line();
         }
         self.ledger = ledger;
@@ -216,7 +219,8 @@ impl Commits {
                 fingerprint: branch.fingerprint,
                 ..*self.ledger.head()
             };
-            Some(branch.parent) == self.unmerged.opened && self.known.line(&left) == Some(Line::Own)
+            Some(branch.parent) == self.unmerged.opened
+                && self.known.line(&left) == Some(HeadOrigin::Own)
         };
 
         theirs.branches().iter().filter(left_here).any(|branch| !mine.contains(branch))

@@ -24,9 +24,9 @@ use tradewind_model::moment::WallTime;
 use super::adopted_memory::{AdoptedMemory, settled_hash};
 use super::fence::Fence;
 pub use super::history_entry::{HistoryKind, RuleHistoryEntry};
-use super::known_heads::{KnownHeads, Line};
+use super::known_heads::{HeadOrigin, KnownHeads};
 use super::unmerged::Unmerged;
-pub use super::write::{Answer, Intent, IntentResult, Outcome, Write};
+pub use super::write::{Intent, IntentResult, Outcome, Write, WriteResponse};
 use super::write_error::{Fault, FaultKind, Faults, WriteError};
 use super::write_memory::{Remembered, WriteMemory, WritePrint};
 
@@ -56,7 +56,7 @@ impl Commits {
     /// Creates a sequencer that continues `ledger`. `key` is the public half of the signing key.
     pub fn new(ledger: Ledger, key: PublicKey, fence: Option<Fence>) -> Commits {
         let mut known = KnownHeads::default();
-        known.insert(ledger.head(), Line::Own);
+        known.insert(ledger.head(), HeadOrigin::Own);
         let unmerged = Unmerged::from_fence(fence.as_ref(), ledger.head());
 
         Commits {
@@ -211,7 +211,7 @@ impl Commits {
             self.commit_created(&all, &created, now).map_err(|_| WriteError::TooMany)?
         };
 
-        let answer = Answer { results, position: ledger.position() };
+        let answer = WriteResponse { results, position: ledger.position() };
         if write.dry_run {
             return Ok(Decision { answer, repeated: true, ..Decision::default() });
         }
@@ -240,7 +240,7 @@ impl Commits {
         );
         if self.ledger.signed().signature == UNSIGNED {
             self.ledger = self.ledger.signed_again(|head| head.sign(key));
-            self.known.insert(self.ledger.head(), Line::Own);
+            self.known.insert(self.ledger.head(), HeadOrigin::Own);
         }
     }
 
@@ -372,7 +372,7 @@ impl Commits {
 #[derive(Clone, Debug)]
 pub struct Decision {
     /// The response to send once the commit is stored.
-    pub answer: Answer,
+    pub answer: WriteResponse,
     /// New entries for the rules' histories.
     pub filed: Vec<RuleHistoryEntry>,
     /// Whether the write was a retry or a dry run, which leaves nothing to store.
@@ -387,7 +387,7 @@ impl Default for Decision {
     fn default() -> Decision {
         let epoch = Epoch(1);
         let position = Position { epoch, revision: tradewind_model::ids::Revision(0) };
-        let answer = Answer { results: Vec::new(), position };
+        let answer = WriteResponse { results: Vec::new(), position };
         Decision { answer, filed: Vec::new(), repeated: false, remembered: None, forgotten: 0 }
     }
 }

@@ -44,7 +44,7 @@ pub struct Intent {
 
 /// The response to a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct WriteResponse {
     /// The result of each intent, in order.
     pub results: Vec<IntentResult>,
     /// The ledger's position after the write.

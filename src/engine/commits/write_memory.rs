@@ -7,7 +7,7 @@ use imbl::{OrdMap, Vector};
 use tradewind_model::ids::WriteId;
 use tradewind_model::limits;
 
-use super::write::{Answer, Intent};
+use super::write::{Intent, WriteResponse};
 
 /// The responses to recent writes, by write id. The oldest are evicted first.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ pub struct WriteMemory {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remembered {
     /// The original response.
-    pub answer: Answer,
+    pub answer: WriteResponse,
     /// The hash of the requested changes. A stored response may lack it.
     pub print: Option<WritePrint>,
 }
@@ -105,7 +105,7 @@ mod tests {
     fn remembered(results: usize) -> Remembered {
         let id = RuleId::parse("a").unwrap();
         let result = IntentResult { id, version: 1, previous: 0, outcome: Outcome::Written };
-        let answer = Answer { results: vec![result; results], ..Decision::default().answer };
+        let answer = WriteResponse { results: vec![result; results], ..Decision::default().answer };
         Remembered { answer, print: None }
     }
 

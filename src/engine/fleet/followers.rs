@@ -58,7 +58,7 @@ pub struct Follower {
     /// Whether the node has announced its shutdown and has not reconnected.
     pub shut_down: bool,
     /// When each condition in the node's reports began.
-    pub since: Since,
+    pub since: ConditionStarts,
     /// When the node fell behind the ledger's head.
     pub behind_since: Option<Moment>,
     /// When a different node with the same name last replaced this node's open stream.
@@ -82,7 +82,7 @@ pub struct Follower {
 /// The times since which a node has continuously reported each condition. A field is `None` if the
 /// latest report lacks the condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Since {
+pub struct ConditionStarts {
     /// When the node raised an alarm that needs an operator.
     pub alarm: Option<Moment>,
     /// When the node began to reject rules.
@@ -113,7 +113,7 @@ pub struct StreamId(u64);
 
 /// Holds writes back after a start, until nodes have had a chance to report a newer ledger.
 #[derive(Clone, Debug)]
-pub struct Gate {
+pub struct StartupBarrier {
     awaited: usize,
     // These nodes were known before the start, and have not sent a hello yet.
     silent: BTreeSet<NodeId>,
@@ -127,12 +127,12 @@ impl StreamId {
     }
 }
 
-impl Gate {
+impl StartupBarrier {
     /// Creates a gate that waits for known followers. At revision 0 the gate is open at once.
-    pub fn after_start(revision: u64, followers: &Followers, now: Moment) -> Gate {
+    pub fn after_start(revision: u64, followers: &Followers, now: Moment) -> StartupBarrier {
         let silent: BTreeSet<NodeId> = followers.known.keys().cloned().collect();
         let awaited = if revision == 0 { 0 } else { silent.len().min(AWAITED_NODES) };
-        Gate { awaited, silent, until: now + TIMES.first_nodes }
+        StartupBarrier { awaited, silent, until: now + TIMES.first_nodes }
     }
 
     /// Records a node's hello. The caller must have checked the node's head first.
@@ -408,7 +408,7 @@ impl Follower {
             last_seen: None,
             lost: None,
             shut_down: false,
-            since: Since::default(),
+            since: ConditionStarts::default(),
             behind_since: None,
             contested: None,
             opened: None,
@@ -487,11 +487,11 @@ impl Follower {
     }
 }
 
-impl Since {
+impl ConditionStarts {
     /// Returns the start times as updated by a new report.
-    fn after(self, report: &Report, now: Moment) -> Since {
+    fn after(self, report: &Report, now: Moment) -> ConditionStarts {
         let lasts = |since: Option<Moment>, holds: bool| holds.then(|| since.unwrap_or(now));
-        Since {
+        ConditionStarts {
             alarm: lasts(self.alarm, !report.alarm.is_empty()),
             rejecting: lasts(self.rejecting, !report.rejected.is_empty()),
             alone: lasts(self.alone, report.neighbours == Some(0)),
@@ -519,7 +519,7 @@ pub fn reconnect_spread(nodes: usize) -> Duration {
 /// The number of nodes that may reconnect per second. An orchestrator can handle several times as
 /// many.
 const RECONNECTS_PER_SECOND: f64 = 1_000.0;
-/// The number of known nodes that must reconnect after a start for `Gate` to let writes pass early.
+/// The number of known nodes that must reconnect after a start for `StartupBarrier` to let writes pass early.
 const AWAITED_NODES: usize = 3;
 /// The number of peers that are introduced to a new node, enough that some of them answer.
 const INTRODUCED_PEERS: usize = 16;

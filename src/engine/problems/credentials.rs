@@ -9,7 +9,7 @@ use crate::fleet::problem_kind::ProblemKind;
 
 /// Returns a notice that names the holders of credentials which a previous cluster key has
 /// certified.
-pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
+pub fn previous_key_problem(holders: &[String]) -> Option<Finding> {
     let holders: Vec<&str> = holders.iter().map(String::as_str).collect();
     let text = format!(
         "the credentials of {} were signed by a previous cluster key",
@@ -17,7 +17,7 @@ pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
     );
     let next = NextStep::run("tradewind keys");
     (!holders.is_empty())
-        .then(|| Finding::new(Severity::Notice, ProblemKind::FormerKey, text, next))
+        .then(|| Finding::new(Severity::Notice, ProblemKind::PreviousKey, text, next))
 }
 
 /// Returns a notice for each token that lacks a key to sign writes at nodes.
@@ -70,9 +70,9 @@ mod tests {
 
     #[test]
     fn old_key_warning_lists_remaining_holders() {
-        assert_eq!(former_key_problem(&[]), None);
+        assert_eq!(previous_key_problem(&[]), None);
         let holders = ["node ams1", "writer anna"].map(str::to_owned);
-        let problem = former_key_problem(&holders).unwrap();
+        let problem = previous_key_problem(&holders).unwrap();
         assert!(problem.text().contains("(node ams1, writer anna)"), "{}", problem.text());
         assert_eq!(old_token_problems(&holders[1..])[0].next, "tradewind token anna --role writer");
     }

@@ -74,7 +74,7 @@ pub fn of_other_ca<'a>(
     }
 
     let next = NextStep::run("tradewind certificate list");
-    Some(Finding::new(severity, ProblemKind::CertificatesOfFormerCa, text, next))
+    Some(Finding::new(severity, ProblemKind::CertificatesOfPreviousCa, text, next))
 }
 
 /// Warns that the ACME account cannot be moved to another CA, or cannot get a new key.

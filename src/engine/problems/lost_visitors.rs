@@ -124,7 +124,7 @@ fn loss_finding(
     // Warn only if the clients are certainly missing from the whole fleet.
     let is_certain = loss.is_certain && has_moved == Some(false);
     let severity = if is_certain { Severity::Warning } else { Severity::Notice };
-    let mut found = Finding::new(severity, ProblemKind::VisitorsLost, text, next)
+    let mut found = Finding::new(severity, ProblemKind::ClientsLost, text, next)
         .with(ClauseRole::Evidence, [others]);
     found.affected = if is_certain { rate } else { 0.0 };
     found.region = (!region.is_empty()).then(|| region.to_owned());

@@ -85,7 +85,10 @@ impl PeerOrchestrator {
 
         let text = format!("the orchestrator {url}: {}", self.error);
         let next = NextStep::run(format!("tradewind check --orchestrator {url}"));
-        Some(Finding::new(Severity::Error, ProblemKind::OrchestratorTrouble, text, next).about(url))
+        Some(
+            Finding::new(Severity::Error, ProblemKind::OrchestratorUnhealthy, text, next)
+                .about(url),
+        )
     }
 
     fn silent_since(&self, now: Moment) -> Option<Moment> {

@@ -124,7 +124,7 @@ fn restarted_orchestrator_waits_for_three_nodes_or_five_seconds() {
         followers.remember(hello(node));
     }
 
-    let mut gate = Gate::after_start(7, &followers, s(0));
+    let mut gate = StartupBarrier::after_start(7, &followers, s(0));
     assert!(!gate.is_open(s(4)));
     assert!(gate.is_open(s(5)));
 
@@ -135,6 +135,6 @@ fn restarted_orchestrator_waits_for_three_nodes_or_five_seconds() {
     gate.greeted(&NodeId::parse("d").unwrap());
     assert!(gate.is_open(s(1)));
 
-    assert!(Gate::after_start(0, &followers, s(0)).is_open(s(0)));
-    assert!(Gate::after_start(5, &Followers::default(), s(0)).is_open(s(0)));
+    assert!(StartupBarrier::after_start(0, &followers, s(0)).is_open(s(0)));
+    assert!(StartupBarrier::after_start(5, &Followers::default(), s(0)).is_open(s(0)));
 }

@@ -11,7 +11,7 @@ use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_engine::commits::recovery::{Offer, RecoverError};
 use tradewind_engine::commits::sequencer::Commits;
-use tradewind_engine::commits::write::{Answer, Write};
+use tradewind_engine::commits::write::{Write, WriteResponse};
 use tradewind_engine::commits::write_memory::Remembered;
 use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
@@ -239,7 +239,7 @@ impl DecisionState {
         claim: Option<&HostClaim>,
         shared: &OrchestratorContext,
         turn: &mut GroupEffects,
-    ) -> Result<Answer, DriverError> {
+    ) -> Result<WriteResponse, DriverError> {
         if let Some(why) = claim.and_then(|claim| claim.refusal(&self.hosts)) {
             turn.refused += 1;
             return Err(DriverError::Forbidden(why));

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::fleet::followers::{Forgetting, Gate};
+use tradewind_engine::fleet::followers::{Forgetting, StartupBarrier};
 use tradewind_engine::times::TIMES;
 use tradewind_model::ledger::head::Beacon;
 use tradewind_model::moment::Moment;
@@ -46,7 +46,7 @@ pub(crate) struct Loop {
     pub(crate) sharing: Option<Sharing>,
     /// Commands that are not decided yet. Writes are refused while this queue is full.
     pub(crate) waiting: VecDeque<DriverCommand>,
-    gate: Option<Gate>,
+    gate: Option<StartupBarrier>,
     /// Until when writes wait for nodes to send their ledgers.
     merge_until: Moment,
     /// The error after which the store's file has to be reopened.
@@ -68,7 +68,8 @@ impl CommitDriver {
         commands: mpsc::Receiver<DriverCommand>,
     ) -> std::io::Result<CommitDriver> {
         let revision = state.commits.ledger().head().revision.0;
-        let gate = Gate::after_start(revision, &shared.fleet.followers(), shared.clock.now());
+        let gate =
+            StartupBarrier::after_start(revision, &shared.fleet.followers(), shared.clock.now());
 
         let store = shared.records.store.clone();
         let state = Loop {
@@ -224,7 +225,7 @@ impl Loop {
     /// Takes the next commands that can be decided now from the queue.
     fn next_group(&mut self) -> Vec<DriverCommand> {
         let writes_wait = self.writes_wait();
-        let trouble = self.sharing.as_ref().and_then(|sharing| sharing.trouble.clone());
+        let log_error = self.sharing.as_ref().and_then(|sharing| sharing.error.clone());
         let is_gone = self.sharing.as_ref().is_some_and(|sharing| sharing.is_gone);
         // Whether writes are blocked for a reason that no merge resolves. Ledgers from nodes are
         // then only kept for a recovery, which works without the log.
@@ -235,7 +236,7 @@ impl Loop {
         let mut group = Vec::new();
         let mut rest = VecDeque::new();
         while let Some(command) = self.waiting.pop_front() {
-            match &trouble {
+            match &log_error {
                 _ if command.is_abandoned() => {}
                 _ if group.len() >= MAX_GROUP_COMMANDS => rest.push_back(command),
                 Some(_) if is_gone && matches!(command, DriverCommand::Recover(..)) => {
@@ -447,7 +448,7 @@ impl Loop {
         // A missing log is not reported if the `LostStore` fence already reports it.
         let is_lost = self.state.commits.fence() == Some(&Fence::LostStore);
         let sharing = self.sharing.as_ref().filter(|sharing| !(sharing.is_gone && is_lost));
-        let shared = sharing.and_then(|sharing| sharing.trouble.clone());
+        let shared = sharing.and_then(|sharing| sharing.error.clone());
         self.shared.records.set_store_error(self.broken.clone().or(shared));
     }
 

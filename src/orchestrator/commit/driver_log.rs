@@ -149,7 +149,7 @@ impl Loop {
         match (error, &mut self.sharing) {
             (LogError::Gone, Some(sharing)) => sharing.lose_log(),
             (LogError::Newer | LogError::Damaged(_), _) => self.lose_track(why),
-            (_, Some(sharing)) => sharing.trouble = Some(why),
+            (_, Some(sharing)) => sharing.error = Some(why),
             (_, None) => {}
         }
         self.publish_store_error();
@@ -352,7 +352,7 @@ impl Loop {
                 if let Some(position) = position {
                     sharing.reached(position);
                     sharing.is_gone = false;
-                    sharing.trouble = None;
+                    sharing.error = None;
                     if let Err(error) =
                         self.write(&self.state, &GroupEffects::default(), Some(position))
                     {

@@ -38,7 +38,7 @@ pub(crate) struct Sharing {
     commands: mpsc::Sender<DriverCommand>,
     attempt: Option<PendingLogRequest>,
     /// Why the log accepts no entries at present.
-    pub(crate) trouble: Option<String>,
+    pub(crate) error: Option<String>,
     /// Whether etcd has no log.
     pub(crate) is_gone: bool,
     /// Why the log cannot be applied, and how many polls of its state remain until the next
@@ -79,7 +79,7 @@ impl Sharing {
             runtime,
             commands,
             attempt: None,
-            trouble: None,
+            error: None,
             is_gone: position.log == LogPosition::nowhere().log,
             lost: None,
             is_newest: false,
@@ -102,7 +102,7 @@ impl Sharing {
     /// the log, the next call returns `Yes`. Later calls do not, because others may have written
     /// since.
     pub(crate) fn newest(&mut self) -> Newest {
-        match (std::mem::take(&mut self.is_newest), &self.trouble) {
+        match (std::mem::take(&mut self.is_newest), &self.error) {
             (true, _) => Newest::Yes,
             (false, None) => Newest::Perhaps,
             (false, Some(_)) => Newest::Unknown,
@@ -115,14 +115,14 @@ impl Sharing {
         let state = match state {
             Ok(state) => state,
             Err(error) => {
-                self.trouble = Some(error.to_string());
+                self.error = Some(error.to_string());
                 return;
             }
         };
 
         let Some((end, _)) = state.end else { return self.lose_log() };
         self.is_gone = false;
-        self.trouble = self.lost.as_ref().map(|(why, _)| why.clone());
+        self.error = self.lost.as_ref().map(|(why, _)| why.clone());
 
         // Check whether we are at the end of the log. The poll may predate our own last entry, in
         // which case a further read clears up the difference.
@@ -143,14 +143,14 @@ impl Sharing {
     pub(crate) fn lose_log(&mut self) {
         self.is_gone = true;
         self.lost = None;
-        self.trouble = Some(LogError::Gone.to_string());
+        self.error = Some(LogError::Gone.to_string());
     }
 
     /// Records that the log cannot be applied. Returns whether the reason is new.
     pub(crate) fn lose_track(&mut self, why: &str) -> bool {
         let is_new = self.lost.as_ref().is_none_or(|(before, _)| before != why);
         self.lost = Some((why.to_owned(), POLLS_BETWEEN_REPLAYS));
-        self.trouble = Some(why.to_owned());
+        self.error = Some(why.to_owned());
         is_new
     }
 
@@ -162,7 +162,7 @@ impl Sharing {
 
         if self.lost.is_some() {
             self.lost = None;
-            self.trouble = None;
+            self.error = None;
         }
     }
 

@@ -40,7 +40,7 @@ pub(crate) async fn advance_rollouts(
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // After a failed write, a rollout is skipped until the time in this map.
-    let mut resting: BTreeMap<String, Moment> = BTreeMap::new();
+    let mut retry_at: BTreeMap<String, Moment> = BTreeMap::new();
 
     loop {
         tokio::select! {
@@ -50,13 +50,13 @@ pub(crate) async fn advance_rollouts(
 
         // Evaluate all rollouts, and publish their status for the dashboard.
         let now = records.clock.now();
-        resting.retain(|_, until| now < *until);
+        retry_at.retain(|_, until| now < *until);
         let under_way = under_way(&records, &fleet, now).await;
         records.rollouts.set_documents(documents(&under_way));
 
         for RunningRollout { group, decision, lockout, .. } in under_way {
             let id = &group.rollout().id;
-            if resting.contains_key(id) {
+            if retry_at.contains_key(id) {
                 continue;
             }
 
@@ -75,7 +75,7 @@ pub(crate) async fn advance_rollouts(
                 Err(error) if is_overtaken(&error) => {}
                 Err(error) => {
                     tracing::warn!(rollout = %id, %error, "failed to advance the rollout to its next stage");
-                    resting.insert(id.clone(), now + RETRY_DELAY);
+                    retry_at.insert(id.clone(), now + RETRY_DELAY);
                 }
             }
         }

@@ -3,7 +3,7 @@
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::rules::relay_use::relay_use;
 use tradewind_control::wire::rules::safety::write_check::check_write;
-use tradewind_engine::commits::write::{Answer, Intent, Write};
+use tradewind_engine::commits::write::{Intent, Write, WriteResponse};
 use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::record_kind::RecordKind;
@@ -34,7 +34,7 @@ pub(crate) async fn write_and_warn(
     write: Write,
     provenance: Provenance,
     claim: Option<Box<HostClaim>>,
-) -> Result<(Answer, Vec<Warning>), DriverError> {
+) -> Result<(WriteResponse, Vec<Warning>), DriverError> {
     let reading = records.clone();
     let fleet = fleet.clone();
     // The checks need a blocking thread, because comparing a whole configuration or indexing a

@@ -91,8 +91,8 @@ async fn send_reports(shared: &OrchestratorContext, out: &Out) {
         let message = tokio::select! {
             message = messages.recv() => message,
             _ = ticks.tick() => {
-                let trouble = own_error(&shared.records, &shared.dependencies);
-                let state = state_message(shared.clock.wall(), trouble.unwrap_or_default());
+                let error = own_error(&shared.records, &shared.dependencies);
+                let state = state_message(shared.clock.wall(), error.unwrap_or_default());
                 if out.send(Ok(state)).await.is_err() {
                     return;
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rand::RngExt;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
-use tradewind_engine::commits::write::Answer;
+use tradewind_engine::commits::write::WriteResponse;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
 use tradewind_platform::telemetry::tracer::Tracer;
@@ -34,7 +34,7 @@ impl WriteTrace {
         self,
         method: WriteMethod,
         author: &str,
-        result: &Result<&Answer, Status>,
+        result: &Result<&WriteResponse, Status>,
     ) {
         let name = match method {
             WriteMethod::Put => "PutRule",

@@ -10,7 +10,7 @@ use redb::{
 };
 use tradewind_control::wire::ledger_proto as coding;
 use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_engine::commits::known_heads::{KnownHeads, Line};
+use tradewind_engine::commits::known_heads::{HeadOrigin, KnownHeads};
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -135,7 +135,7 @@ pub(crate) fn write_known(
         table.retain(|_, _| false)?;
         for (position, fingerprint, line) in known.iter() {
             let key = (position.epoch.0, position.revision.0, &fingerprint.0);
-            table.insert(key, line == Line::Own)?;
+            table.insert(key, line == HeadOrigin::Own)?;
         }
     }
 
@@ -156,7 +156,7 @@ pub(crate) fn read_known(transaction: &ReadTransaction) -> Result<KnownHeads, St
     for line in table.iter()? {
         let (key, own) = line?;
         let (epoch, revision, fingerprint) = key.value();
-        let line = if own.value() { Line::Own } else { Line::Merged };
+        let line = if own.value() { HeadOrigin::Own } else { HeadOrigin::Merged };
         known.restore(epoch, revision, *fingerprint, line);
     }
     Ok(known)

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use tradewind_engine::commits::sequencer::{Answer, Intent, Write};
+use tradewind_engine::commits::sequencer::{Intent, Write, WriteResponse};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
@@ -21,7 +21,7 @@ fn write(rule: &str, text: &str, write_id: &str) -> Write {
 }
 
 /// Decides and stores one write, as acknowledged.
-fn commit(opened: &mut OpenedStore, write: &Write) -> Answer {
+fn commit(opened: &mut OpenedStore, write: &Write) -> WriteResponse {
     let before = opened.held.commits.ledger().clone();
     let decision = opened.held.commits.decide(write, WallTime(7)).unwrap();
     opened.held.commits.seal(&opened.keys.key);

@@ -64,7 +64,7 @@ pub fn stranded_by_shutdown(
         "start the node again, or remove it from DNS and the load balancer and then run",
         SuggestedCommand::new("forget").operand(node),
     );
-    let found = Finding::new(Severity::Error, ProblemKind::VisitorsLost, text, next)
+    let found = Finding::new(Severity::Error, ProblemKind::ClientsLost, text, next)
         .with(ClauseRole::Evidence, ["they have not appeared at other nodes"]);
     Some(Finding { has_lasted: true, ..found.with_node(node.clone()).with_since(ended) })
 }

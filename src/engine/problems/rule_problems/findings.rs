@@ -164,8 +164,8 @@ impl RuleIncident<'_> {
     fn gone_targets(&self) -> Option<String> {
         let change =
             self.change.filter(|it| !it.after.is_staged && it.after.sync_source.is_none())?;
-        let former = change.removed_targets();
-        (!former.is_empty() && !self.may_restore_targets).then(|| named(&former, "targets"))
+        let removed = change.removed_targets();
+        (!removed.is_empty() && !self.may_restore_targets).then(|| named(&removed, "targets"))
     }
 
     /// The commonest status of the bad requests, or else the `last` one. Nodes with few requests
