@@ -72,8 +72,8 @@ impl KnownHeads {
 
     /// Whether the orchestrator's own history had different content at the position of `head`.
     ///
-    /// Every head that was published since the lowest `HeadOrigin::Own` head is known, so an unknown head
-    /// in that range is a contradiction.
+    /// Every head that was published since the lowest `HeadOrigin::Own` head is known, so an
+    /// unknown head in that range is a contradiction.
     pub fn contradicts(&self, head: &Head) -> bool {
         let lowest = self.heads.iter().find(|(_, line)| **line == HeadOrigin::Own);
         let covered = lowest.is_some_and(|((position, _), _)| *position <= head.position());

@@ -519,7 +519,8 @@ pub fn reconnect_spread(nodes: usize) -> Duration {
 /// The number of nodes that may reconnect per second. An orchestrator can handle several times as
 /// many.
 const RECONNECTS_PER_SECOND: f64 = 1_000.0;
-/// The number of known nodes that must reconnect after a start for `StartupBarrier` to let writes pass early.
+/// The number of known nodes that must reconnect after a start for `StartupBarrier` to let writes
+/// pass early.
 const AWAITED_NODES: usize = 3;
 /// The number of peers that are introduced to a new node, enough that some of them answer.
 const INTRODUCED_PEERS: usize = 16;
