@@ -30,7 +30,8 @@ fn rule(hosts: &str) -> Outline {
 
 fn protected(hosts: &str, users: &'static str) -> Outline {
     let (kind, settings) = (ProtectionKind::Authentication, Bytes::from(users));
-    let protections = vec![Protection { kind, when: Vec::new(), settings }];
+    let protections =
+        vec![Protection { kind, when: Vec::new(), settings, admits_strangers: false }];
     Outline { protections, ..rule(hosts) }
 }
 
@@ -112,6 +113,17 @@ fn warns_when_change_removes_authentication_from_host() {
 
     let renamed = [change("old", Some(site("a")), None), change("new", None, Some(site("a")))];
     assert_eq!(warned(&renamed, &[]), "");
+}
+
+#[test]
+fn moving_rule_to_other_port_changes_its_protection() {
+    let before = protected("a", "anna");
+    let after = Outline { port_names: vec!["internal".to_owned()], ..before.clone() };
+
+    let moved = change("app", Some(before), Some(after));
+
+    assert!(moved.tightened().is_some());
+    assert!(moved.loosened().is_some());
 }
 
 #[test]

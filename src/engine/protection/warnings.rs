@@ -152,14 +152,14 @@ fn replaces(
     };
 
     let has_requests = other.is_site
-        || !before.is_site && includes_requests(other.conditions(), before.conditions());
+        || !before.is_site && includes_requests(&other.alternatives, &before.alternatives);
     has_requests && other.nodes.includes(&before.nodes) && other.protections.iter().any(is_like)
 }
 
 /// Whether one filter can take the place of another.
 fn covers(new: &Protection, old: &Protection) -> bool {
     new.kind == old.kind
-        && (old.admits_strangers() || !new.admits_strangers())
+        && (old.admits_strangers || !new.admits_strangers)
         && includes_requests(&new.when, &old.when)
 }
 

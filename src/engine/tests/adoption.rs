@@ -28,6 +28,7 @@ impl OutlineReader for PlainTextReader {
             kind: ProtectionKind::Authentication,
             when: Vec::new(),
             settings: Bytes::from(password.to_owned()),
+            admits_strangers: false,
         });
         Some(Outline { protections: Vec::from_iter(protection), ..Outline::default() })
     }

@@ -54,7 +54,12 @@ fn address(number: u32) -> IpAddr {
 }
 
 fn site(kind: ProtectionKind, settings: &'static str) -> Option<Outline> {
-    let protections = vec![Protection { kind, when: Vec::new(), settings: settings.into() }];
+    let protections = vec![Protection {
+        kind,
+        when: Vec::new(),
+        settings: settings.into(),
+        admits_strangers: false,
+    }];
     Some(Outline { is_site: true, protections, ..Outline::default() })
 }
 

@@ -12,20 +12,17 @@ use crate::rule::ports::RulePorts;
 use crate::rule::{HostPattern, NodeSelector};
 use crate::words;
 
-/// A prefix that marks extra data within the encoded fields of `Outline` and `Protection`. Those
-/// types are released API, so they cannot gain fields. The prefix is unambiguous, because no
-/// protobuf message begins with a zero byte.
-const EXTENSION_TAG: [u8; 1] = [0];
-
 /// The parts of a rule or site that show which requests it matches, and which of them it may
 /// refuse.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
     /// The hosts that the rule matches. Empty means every host.
     pub hosts: Vec<HostPattern>,
-    /// The encoded alternatives of the rule's `match`, followed by tagged entries for its named
-    /// ports. Without alternatives, the rule matches every request for its hosts.
+    /// The encoded alternatives of the rule's `match`. Without alternatives, the rule matches every
+    /// request for its hosts.
     pub alternatives: Vec<Bytes>,
+    /// The names in `match.ports`.
+    pub port_names: Vec<String>,
     /// The nodes at which the rule applies.
     pub nodes: NodeSelector,
     /// Whether the rule is a site.
@@ -52,6 +49,9 @@ pub struct Protection {
     pub when: Vec<Bytes>,
     /// The filter's encoded settings.
     pub settings: Bytes,
+    /// Whether the filter admits unknown clients, as an optional client certificate or a blocklist
+    /// does.
+    pub admits_strangers: bool,
 }
 
 words! {
@@ -88,26 +88,9 @@ pub trait OutlineReader {
 }
 
 impl Outline {
-    /// Adds the port names of `match.ports` to the outline.
-    pub fn with_ports(mut self, names: &[String]) -> Outline {
-        self.alternatives
-            .extend(names.iter().map(|name| [&EXTENSION_TAG, name.as_bytes()].concat().into()));
-        self
-    }
-
-    /// The encoded match conditions: `alternatives` without the entries for ports.
-    pub fn conditions(&self) -> &[Bytes] {
-        &self.alternatives
-            [..self.alternatives.partition_point(|it| !it.starts_with(&EXTENSION_TAG))]
-    }
-
     /// The ports at which the rule's protection applies.
     pub fn ports(&self) -> RulePorts {
-        let names = self.alternatives.iter().filter_map(|it| it.strip_prefix(&EXTENSION_TAG));
-        RulePorts::new(
-            names.map(|name| String::from_utf8_lossy(name).into()).collect(),
-            self.is_site,
-        )
+        RulePorts::new(self.port_names.clone(), self.is_site)
     }
 
     /// Whether the rule has a filter that refuses requests.
@@ -130,26 +113,18 @@ impl Outline {
         self.hosts.iter().map(Some).chain(self.hosts.is_empty().then_some(None))
     }
 
-    /// Whether both outlines refuse the same requests at the same nodes.
-    fn protects_like(&self, other: &Outline) -> bool {
-        self.protections == other.protections
-            && self.hosts == other.hosts
+    /// Whether both outlines apply to the same requests at the same ports and nodes.
+    pub fn matches_like(&self, other: &Outline) -> bool {
+        self.hosts == other.hosts
             && self.alternatives == other.alternatives
+            && self.port_names == other.port_names
             && self.nodes == other.nodes
             && self.is_site == other.is_site
     }
-}
 
-impl Protection {
-    /// Marks the filter as admitting unknown clients, as an optional client certificate or a
-    /// blocklist does.
-    pub fn open_to_strangers(self) -> Protection {
-        Protection { settings: [&EXTENSION_TAG[..], &self.settings].concat().into(), ..self }
-    }
-
-    /// Whether the filter admits unknown clients (see `open_to_strangers`).
-    pub fn admits_strangers(&self) -> bool {
-        self.settings.starts_with(&EXTENSION_TAG)
+    /// Whether both outlines refuse the same requests at the same ports and nodes.
+    fn protects_like(&self, other: &Outline) -> bool {
+        self.protections == other.protections && self.matches_like(other)
     }
 }
 

@@ -283,7 +283,7 @@ impl Entry {
     /// That is either the change to `next` or an earlier one.
     fn opened_by(&self, record: &Record, next: &Outline) -> Option<Box<(RuleChange, WallTime)>> {
         let open_filters =
-            |it: &Outline| it.protections.iter().filter(|one| one.admits_strangers()).count();
+            |it: &Outline| it.protections.iter().filter(|one| one.admits_strangers).count();
         let last = &self.newest()?.outline;
         let (before, since) = if open_filters(next) > open_filters(last) {
             (Some(last.clone()), record.changed)

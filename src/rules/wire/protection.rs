@@ -55,9 +55,10 @@ impl RuleVersion {
         let auth_rule = |filter: &proto::Filter| RuleId::parse(&filter.forward_auth.as_ref()?.rule);
         let of_all_urls = filters.iter().filter(|filter| applies_to_all_urls(filter));
 
-        let outline = Outline {
+        Some(Outline {
             hosts: hosts.filter_map(|host| text::host_pattern(host).ok()).collect(),
             alternatives: alternatives.map(Encoded::copy).collect(),
+            port_names: self.matching().map(|it| it.ports.clone()).unwrap_or_default(),
             nodes: self.nodes(),
             is_site: self.is_site,
             has_limits: message.limits.is_some(),
@@ -65,8 +66,7 @@ impl RuleVersion {
             auth_rules: filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
             format: required_format(self.bytes()),
-        };
-        Some(outline.with_ports(self.matching().map_or(&[], |matching| &matching.ports)))
+        })
     }
 
     /// The filters that refuse requests, each with its protection.
@@ -158,10 +158,8 @@ fn applies_to_all_urls(filter: &proto::Filter) -> bool {
 fn protection_of(filter: Encoded<'_>) -> Option<Protection> {
     let (kind, settings) = filter.protection()?;
     let when = filter.all("when").map(Encoded::copy).collect();
-    let protection = Protection { kind, when, settings: settings.copy() };
-
-    let is_open = settings.has("optional") || only_denies_some(filter);
-    Some(if is_open { protection.open_to_strangers() } else { protection })
+    let admits_strangers = settings.has("optional") || only_denies_some(filter);
+    Some(Protection { kind, when, settings: settings.copy(), admits_strangers })
 }
 
 /// Whether this is an `access` filter that only blocks some addresses and admits everyone else.

@@ -111,7 +111,7 @@ impl SafetyFacts {
             };
             ProtectingFilter {
                 kind: protection.kind,
-                admits_strangers: protection.admits_strangers(),
+                admits_strangers: protection.admits_strangers,
                 only_denies: denied.is_some(),
                 requests: Requests::any_of(conditions),
             }
