@@ -134,8 +134,12 @@ fn decider(rule: &'static str, cause: RefusalCause) -> &'static str {
 
 /// A version with every kind of protection. Different numbers stand for different settings.
 fn outline(rule: &str, settings: u64) -> Option<Outline> {
-    let protection =
-        |kind| Protection { kind, when: Vec::new(), settings: settings.to_string().into() };
+    let protection = |kind| Protection {
+        kind,
+        when: Vec::new(),
+        settings: settings.to_string().into(),
+        admits_strangers: false,
+    };
     let protections = ProtectionKind::ALL.map(protection).to_vec();
     Some(Outline { is_site: rule == SITE, protections, ..Outline::default() })
 }

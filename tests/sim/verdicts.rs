@@ -590,6 +590,7 @@ impl FaultSimulation {
     fn versions(&self) -> Versions {
         let version = |(number, second): (usize, &u64)| {
             let protections = vec![Protection {
+                admits_strangers: false,
                 kind: ProtectionKind::Access,
                 when: Vec::new(),
                 settings: number.to_string().into(),

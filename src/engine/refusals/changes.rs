@@ -372,11 +372,7 @@ fn is_alike(one: Option<&Outline>, other: Option<&Outline>, cause: RefusalCause)
         None => cause == RefusalCause::NoRule || !(one.has_limits || other.has_limits),
     };
 
-    has_same_settings
-        && one.hosts == other.hosts
-        && one.alternatives == other.alternatives
-        && one.nodes == other.nodes
-        && one.is_site == other.is_site
+    has_same_settings && one.matches_like(other)
 }
 
 fn protection_kind(cause: RefusalCause) -> Option<ProtectionKind> {

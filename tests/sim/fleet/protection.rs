@@ -31,8 +31,12 @@ impl OutlineReader for PlainTextReader {
         let host = std::str::from_utf8(data).ok()?.split(' ').nth(1)?.to_owned();
         let is_site = self.protects(data);
         let (kind, settings) = (ProtectionKind::Authentication, Bytes::copy_from_slice(data));
-        let protections =
-            Vec::from_iter(is_site.then_some(Protection { kind, when: vec![], settings }));
+        let protections = Vec::from_iter(is_site.then_some(Protection {
+            kind,
+            when: vec![],
+            settings,
+            admits_strangers: false,
+        }));
         let hosts = vec![HostPattern::Exact(host)];
         Some(Outline { hosts, is_site, protections, ..Outline::default() })
     }
