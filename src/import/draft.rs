@@ -55,9 +55,6 @@ pub(crate) struct Draft {
     /// route and an HTTP route want. `None` if the rule does not compete for them, such as a helper
     /// rule for another route.
     pub(super) claim: Option<TlsHostClaim>,
-    /// The path at which the auth service itself redirects clients to sign in. It is the fallback
-    /// for nodes of a release that lacks `signInUrl`.
-    pub(super) redirecting_auth_path: Option<&'static str>,
 }
 
 impl Draft {
@@ -251,8 +248,8 @@ impl Draft {
     }
 }
 
-/// The placeholder `targets` of a rule without endpoints. The weight is 0, so nodes of all releases
-/// send it no requests.
+/// The placeholder `targets` of a rule without endpoints. The weight is 0, so nodes send it no
+/// requests.
 fn no_endpoints() -> Value {
     json!([{ "url": format!("http://{NO_ENDPOINTS_HOST}"), "weight": 0 }])
 }

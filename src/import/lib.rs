@@ -33,7 +33,6 @@ mod host_patterns;
 mod ids;
 mod mirrors;
 pub mod missing;
-mod older_releases;
 mod omitted;
 mod order;
 mod passthrough;

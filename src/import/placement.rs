@@ -108,21 +108,18 @@ impl AllowedRegions {
             AllowedRegions::Own => Some(json!([["own"]])),
         }
     }
-
-    /// The note for a route whose region restriction cannot be written. The note closes the route
-    /// if its requests must stay in their region.
-    pub(super) fn note(self, why: &str, instead: &str) -> Option<Note> {
-        let note = Note::new(format!("tradewind.dev/regions: {why}"), instead);
-        (self != AllowedRegions::Any)
-            .then_some(Note { closes: self == AllowedRegions::Own, ..note })
-    }
 }
 
+/// Notes that a route's region restriction cannot be written. The note closes the route if its
+/// requests must stay in their region.
 fn note_missing_region(draft: &mut Draft) {
-    let instead = "start sync with --region REGION";
-    if let Some(note) = draft.regions.note("the region of the targets is unknown", instead) {
-        draft.note(note);
+    if draft.regions == AllowedRegions::Any {
+        return;
     }
+
+    let what = "tradewind.dev/regions: the region of the targets is unknown";
+    let note = Note::new(what, "start sync with --region REGION");
+    draft.note(Note { closes: draft.regions == AllowedRegions::Own, ..note });
 }
 
 /// Whether a route matches only ACME HTTP challenges, like a solver of cert-manager.

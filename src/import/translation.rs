@@ -15,8 +15,6 @@ use super::draft::Draft;
 use super::ids::{at_port, id};
 use super::input_state::InputState;
 use super::missing::Note;
-use super::older_releases::{Substitute, substitute};
-use super::placement::TargetPlacement;
 use super::pools::ServicePools;
 use super::recipe::Recipe;
 use super::summary::Summary;
@@ -52,56 +50,31 @@ pub struct Imported {
     pub rule: ParsedRule,
     pub source: String,
     pub notes: Vec<Note>,
-    /// The rule that `sync` writes instead while part of the fleet runs an earlier release.
-    pub substitute: Option<Substitute>,
-    /// The path at which the auth service itself redirects clients to sign in. It is the fallback
-    /// for nodes of a release that lacks `signInUrl`.
-    pub redirecting_auth_path: Option<&'static str>,
     pub(super) recipe: Option<Recipe>,
 }
 
 impl Imported {
     pub fn new(rule: ParsedRule, source: String, notes: Vec<Note>) -> Imported {
-        Imported {
-            rule,
-            source,
-            notes,
-            substitute: None,
-            redirecting_auth_path: None,
-            recipe: None,
-        }
+        Imported { rule, source, notes, recipe: None }
     }
 
     /// Validates a draft. An invalid draft becomes a rule that refuses its requests. If that rule
     /// is invalid too, the error holds the draft's source and notes.
-    pub(super) fn of_draft(
-        id: &str,
-        draft: Draft,
-        placement: &TargetPlacement,
-    ) -> Result<Imported, (String, Vec<Note>)> {
+    pub(super) fn of_draft(id: &str, draft: Draft) -> Result<Imported, (String, Vec<Note>)> {
         let source = draft.source.clone();
-        let mut notes = draft.notes.clone();
-
-        let imported = match draft.check(id) {
-            Ok(rule) => Imported {
-                // A rule with pools gets no substitute, because earlier releases have no pools at
-                // all.
-                substitute: if placement.has_pools() { None } else { substitute(&draft, id) },
-                redirecting_auth_path: draft.redirecting_auth_path,
-                ..Imported::new(rule, source, notes)
-            },
+        let (rule, notes) = match draft.check(id) {
+            Ok(rule) => (rule, draft.notes.clone()),
             Err(problems) => {
                 let mut closed = draft.clone();
                 closed.note(invalid(&problems));
-                notes.clone_from(&closed.notes);
                 let Some(rule) = closed::refusing_rule(&closed, id) else {
-                    return Err((source, notes));
+                    return Err((source, closed.notes));
                 };
-                Imported::new(rule, source, notes)
+                (rule, closed.notes)
             }
         };
 
-        Ok(Imported { recipe: Recipe::of(draft), ..imported })
+        Ok(Imported { rule, source, notes, recipe: Recipe::of(draft) })
     }
 
     pub fn source_at_port(&self) -> SourceAtPort {
@@ -272,7 +245,7 @@ impl Translation {
     /// Turns a draft into a rule. If not even a closed rule is possible, only the draft's notes are
     /// kept.
     fn check(&mut self, id: &str, draft: Draft) -> Option<Imported> {
-        let (source, notes) = match Imported::of_draft(id, draft, &self.choices.placement) {
+        let (source, notes) = match Imported::of_draft(id, draft) {
             Ok(imported) => return Some(imported),
             Err(left) => left,
         };

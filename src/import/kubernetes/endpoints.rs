@@ -77,7 +77,7 @@ pub fn refresh_endpoints(
             pool_rule(id, pool.name.as_str(), set)?
         } else {
             placement.apply(&mut draft);
-            Imported::of_draft(id, draft, placement).ok()?
+            Imported::of_draft(id, draft).ok()?
         };
 
         // Give up if the notes differ, as they do when a rule becomes valid or invalid.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use tradewind_model::text::file_text::decode;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::wire::format::newest_feature;
 use tradewind_test_support::repository_path;
 
 use crate::documents::Documents;
@@ -35,6 +36,21 @@ fn imported_example_configs_match_golden_files() {
         }
         let expected = std::fs::read_to_string(&expected).unwrap_or_default();
         assert_eq!(text, expected, "{name}: if this is right, run with UPDATE_EXPECT=1");
+    }
+}
+
+/// `sync` writes rules without asking which formats the fleet supports. If an importer starts to
+/// write a newer field by default, `sync` must hold it back until the fleet reports its format.
+#[test]
+fn imported_examples_need_only_lowest_supported_rule_format() {
+    const LOWEST_RULE_FORMAT: u32 = 20;
+
+    for name in FILES {
+        for one in import(name, std::fs::read(folder().join(name)).unwrap()).rules {
+            let format = newest_feature(&one.rule.data).format;
+
+            assert!(format <= LOWEST_RULE_FORMAT, "{} needs format {format}", one.source);
+        }
     }
 }
 

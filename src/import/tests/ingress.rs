@@ -321,6 +321,22 @@ fn auth_url_on_own_host_without_matching_ingress_fails_closed() {
 }
 
 #[test]
+fn unsupported_signin_url_falls_back_to_oauth2_proxy_root_if_safe() {
+    let with_groups = "/oauth2/auth?allowed_groups=a";
+    for (authority, path, expected) in [
+        ("oauth.default.svc", "/oauth2/auth", "/"),
+        ("oauth.default.svc", with_groups, with_groups),
+        ("id.example", "/oauth2/auth", "/oauth2/auth"),
+    ] {
+        let url = format!("http://{authority}{path}");
+
+        let draft = one("/", &[("auth-url", &url), ("auth-signin", "https://$hostname/start")]);
+
+        assert_eq!(filter(&draft, "forwardAuth")["path"], expected, "{url}");
+    }
+}
+
+#[test]
 fn auth_signin_annotation_includes_return_url() {
     for (url, parameter, expected) in [
         ("https://id/start", "", Some("https://id/start?rd={url}")),

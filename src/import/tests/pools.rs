@@ -139,7 +139,6 @@ fn service_without_endpoints_gets_placeholder_target() {
         let target = json!({ "url": "http://no-endpoints.invalid:80", "weight": 0 });
         assert_eq!(route["targets"], json!([target]));
         assert!(route["respond"].is_null() && route["filters"].is_null(), "{route}");
-        assert!(import.rules[0].substitute.is_none(), "every release has this form");
     }
 }
 
@@ -213,18 +212,6 @@ fn regions_annotation_is_applied_or_fails_closed() {
         let route = &rules(&shop(placed(Some("prod"), region), &[(key, value)], &[1]))[ROUTE];
         assert_eq!(route["balance"]["regions"][0]["use"], steps, "{key}: {value}");
         assert_eq!(route["filters"][0]["access"].is_object(), is_closed, "{key}: {value}");
-    }
-}
-
-#[test]
-fn regions_annotation_has_safe_fallback_for_older_nodes() {
-    for (value, is_closed) in [("own-first", false), ("own", true)] {
-        let import = shop(placed(None, Some("fra")), &[(REGIONS, value)], &[1]);
-
-        let older = &import.rules[0].substitute.as_ref().unwrap().rule;
-        let older = rule_data_to_json(&older.data).unwrap();
-        assert!(older["balance"].is_null(), "{older}");
-        assert_eq!(older["filters"][0]["access"].is_object(), is_closed, "{older}");
     }
 }
 

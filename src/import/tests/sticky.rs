@@ -24,10 +24,6 @@ fn only(import: &Import) -> (Value, usize) {
     (rule_data_to_json(&one.rule.data).unwrap(), one.notes.len())
 }
 
-fn substitute(import: &Import) -> Value {
-    rule_data_to_json(&import.rules[0].substitute.as_ref().unwrap().rule.data).unwrap()
-}
-
 /// A router for the service `main`, beside the services `a`, `b` and `c` with one server each.
 fn traefik(main: &Value) -> Import {
     let mut services = json!({ "main": main });
@@ -89,14 +85,6 @@ fn nested_failover_services_become_priority_levels() {
 
     let shared = json!({ "weighted": { "services": [{ "name": "a" }, { "name": "spare" }] } });
     assert_eq!(only(&traefik(&shared)).1, 1, "the fallback also waits for `a`");
-}
-
-#[test]
-fn failover_uses_first_policy_on_older_nodes() {
-    let older = substitute(&traefik(&json!({ "failover": { "service": "a", "fallback": "b" } })));
-
-    assert_eq!(older["balance"]["policy"], "first");
-    assert_eq!(older["targets"][1], json!({ "url": url("b"), "weight": 1, "group": "b" }));
 }
 
 #[test]
@@ -165,11 +153,6 @@ fn terminating_endpoint_is_kept_for_sticky_sessions() {
     assert_eq!(targets(&sticky), json!([{ "url": ready }, leaving]));
     assert_eq!(targets(&shop(&[], &[1])), json!([{ "url": ready }]));
     assert_eq!(targets(&shop(&[AFFINITY], &[])), json!([{ "url": terminating }]));
-
-    let older = substitute(&sticky);
-    assert_eq!(older["targets"], json!([{ "url": ready }]));
-    assert_eq!(older["balance"], json!({ "policy": "hash", "hash": { "clientIp": true } }));
-    assert!(shop(&[], &[1]).rules[0].substitute.is_none());
 }
 
 #[test]

@@ -73,6 +73,7 @@ struct Gaps {
 }
 
 impl RuleRefusal {
+    #[cfg(test)]
     pub(super) fn skipped(why: &str) -> RuleRefusal {
         RuleRefusal { why: why.to_owned(), fallback: RuleFallback::Absent }
     }

@@ -45,8 +45,6 @@ pub(super) enum SyncActivity {
     /// Writing rules that the token does not allow. This can fail while all other rules are
     /// written.
     Authorizing,
-    /// Writing rules that nodes of earlier releases understand.
-    Adapting,
 }
 
 impl SyncHealth {

@@ -20,10 +20,7 @@ mod health;
 mod inherited;
 mod previous_prefixes;
 mod refusals;
-mod releases;
 mod stored_input;
-mod target_options;
-mod zones;
 
 #[cfg(test)]
 #[path = "tests/earlier_rules.rs"]

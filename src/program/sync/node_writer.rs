@@ -21,8 +21,6 @@ use tradewind_model::limits::VERSION_JUMP;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 
 use super::fallbacks::without_addresses;
-use super::releases::Releases;
-use super::zones;
 use crate::console::client::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 use crate::console::http::Http;
@@ -155,7 +153,6 @@ impl NodeWriter {
         &mut self,
         import: &Import,
         mark: &ParsedRule,
-        releases: &Releases,
     ) -> Result<(), CommandFailure> {
         // Try one time more than there are nodes. A write can fail merely because a replica has
         // raised a version, and then succeeds after the rules are read again.
@@ -165,7 +162,7 @@ impl NodeWriter {
                 self.read(&mark.id).await?;
             }
 
-            let Err(failure) = self.write_first(import, mark, releases).await else {
+            let Err(failure) = self.write_first(import, mark).await else {
                 return Ok(());
             };
             self.change_node();
@@ -216,7 +213,6 @@ impl NodeWriter {
         &mut self,
         import: &Import,
         mark: &ParsedRule,
-        releases: &Releases,
     ) -> Result<(), CommandFailure> {
         // Write only if the node's rules show that this source owns the prefix.
         let is_owned = |held: &&mut RulesAtNode| held.mark.as_ref() == Some(&mark.data);
@@ -227,7 +223,7 @@ impl NodeWriter {
             )));
         };
 
-        let mut changed = held.changed_pools(import, releases.supports(zones::FORMAT));
+        let mut changed = held.changed_pools(import);
         changed.retain(|rule| !self.refused.contains(&rule.id));
         if changed.is_empty() {
             return Ok(());
@@ -266,25 +262,16 @@ impl RulesAtNode {
     ///
     /// The pool of a deleted service is not deleted, but loses its addresses. Its routes stay until
     /// an orchestrator answers, and one request cannot both write and delete rules.
-    fn changed_pools(&self, import: &Import, supports_zones: Option<bool>) -> Vec<ParsedRule> {
-        // Only an orchestrator knows the fleet's formats. If `sync` has started during the outage,
-        // the published pools show whether the fleet has accepted zones.
-        let keeps_zones = supports_zones
-            .unwrap_or_else(|| self.pools.values().any(|pool| zones::are_used(&pool.data)));
-        let supported_form = |rule: &ParsedRule| {
-            let older = if keeps_zones { None } else { zones::without(rule) };
-            older.unwrap_or_else(|| rule.clone())
-        };
-
+    fn changed_pools(&self, import: &Import) -> Vec<ParsedRule> {
         let pools = import.rules.iter().filter(|one| one.is_pool());
-        let wanted: BTreeMap<&RuleId, ParsedRule> =
-            pools.map(|one| (&one.rule.id, supported_form(&one.rule))).collect();
+        let wanted: BTreeMap<&RuleId, &ParsedRule> =
+            pools.map(|one| (&one.rule.id, &one.rule)).collect();
 
         let differs =
             |rule: &ParsedRule| self.pools.get(&rule.id).is_none_or(|pool| pool.data != rule.data);
         let gone = self.pools.iter().filter(|(id, _)| !wanted.contains_key(id));
         let emptied = gone.filter_map(|(id, held)| without_addresses(id, &held.data));
-        let changed = wanted.values().filter(|rule| differs(rule)).cloned();
+        let changed = wanted.values().copied().filter(|rule| differs(rule)).cloned();
         changed.chain(emptied.filter(differs)).collect()
     }
 }
@@ -299,31 +286,27 @@ async fn in_time(
 
 #[cfg(test)]
 mod tests {
+    use tradewind_import::translation::Imported;
+
     use super::*;
-    use crate::sync::zones::samples::pool;
+
+    fn pool(target: &Value) -> ParsedRule {
+        let data = json!({ "pool": { "name": "shop" }, "targets": [target] });
+        rule_data_from_json("shop", &data).unwrap()
+    }
 
     #[test]
-    fn pool_at_node_gets_zones_only_if_fleet_supports_them() {
-        for (supports_zones, held_zone, expected) in [
-            (Some(true), None, true),
-            (Some(false), Some("fra-a"), false),
-            (None, Some("fra-a"), true),
-            (None, None, false),
-        ] {
-            let held = pool("10.1.0.1", held_zone).rule;
-            let pools = [(held.id, HeldPool { data: held.data, version: 1 })].into();
-            let node = RulesAtNode { read_at: Instant::now(), mark: None, pools };
-            let mut import = Import::default();
-            import.rules.push(pool("10.1.0.2", Some("fra-a")));
+    fn changed_pool_is_written_at_node_with_its_zones() {
+        let held = pool(&json!({ "url": "http://10.1.0.1", "region": "fra" }));
+        let pools = [(held.id, HeldPool { data: held.data, version: 1 })].into();
+        let node = RulesAtNode { read_at: Instant::now(), mark: None, pools };
+        let zoned = pool(&json!({ "url": "http://10.1.0.2", "region": "fra", "zone": "fra-a" }));
+        let mut import = Import::default();
+        import.rules.push(Imported::new(zoned.clone(), String::new(), Vec::new()));
 
-            let changed = node.changed_pools(&import, supports_zones);
+        let changed = node.changed_pools(&import);
 
-            assert_eq!(changed.len(), 1);
-            assert_eq!(
-                zones::are_used(&changed[0].data),
-                expected,
-                "{supports_zones:?} {held_zone:?}"
-            );
-        }
+        assert_eq!(changed.len(), 1);
+        assert_eq!(changed[0].data, zoned.data);
     }
 }

@@ -31,7 +31,6 @@ use super::inherited::{InheritedRules, WantedRule, published};
 use super::node_writer::{Documents, NodeWriter};
 use super::previous_prefixes;
 use super::refusals::{RefusalTracker, is_refusal};
-use super::releases::Releases;
 use super::stored_input;
 use crate::console::client::{AppliedCommit, ClientWrite, FetchedRule, OrchestratorClient};
 use crate::console::escape::one_line;
@@ -78,7 +77,6 @@ pub(crate) struct PrefixWriter {
     has_started: bool,
     /// Where pools are written while no orchestrator answers.
     nodes: Option<NodeWriter>,
-    releases: Releases,
     refusals: RefusalTracker,
     inherited: InheritedRules,
     /// The task that removes previous prefixes. It is started after the first commit.
@@ -176,7 +174,6 @@ impl PrefixWriter {
             takes_over: claim.takes_over,
             has_started: false,
             nodes,
-            releases: Releases::default(),
             refusals: RefusalTracker::default(),
             inherited: InheritedRules::default(),
             moving: JoinSet::new(),
@@ -271,7 +268,7 @@ impl PrefixWriter {
             self.compared = None;
         }
 
-        match nodes.write(import, &self.mark, &self.releases).await {
+        match nodes.write(import, &self.mark).await {
             Ok(()) => CommandFailure::failed(format!(
                 "{NO_ORCHESTRATOR}, so only pools are being updated"
             )),
@@ -288,12 +285,6 @@ impl PrefixWriter {
         let SharedPrefix { text, source, .. } = &self.shared;
         self.input_marker =
             stored_input::rule(&import.input.stored, text, source).map_err(NotWritten::Failed)?;
-
-        // Find out which rule formats the fleet supports.
-        self.releases.update(import, &self.shared).await.map_err(NotWritten::Failed)?;
-        if self.releases.has_older() {
-            self.log_notes(import);
-        }
 
         // Write, and retry after a failure. Usually a replica was faster, and the retry finds
         // nothing left to write. Refusals get more retries, one for each fallback.
@@ -319,7 +310,7 @@ impl PrefixWriter {
                 // Still write the pools, so that a refused route does not freeze the endpoints of
                 // all services. A second error is ignored, because the first one has the cause.
                 drop(self.write(import, CommitScope::Pools).await);
-                Err(NotWritten::Failed(self.releases.explain(failure, &self.shared).await))
+                Err(NotWritten::Failed(failure))
             }
             written => written,
         }
@@ -410,12 +401,7 @@ impl PrefixWriter {
             if refused.contains(&one.rule.id) || import.input.is_incomplete && !one.is_pool() {
                 return false;
             }
-            // Only a full commit asks the fleet about a new format.
-            if !self.releases.has_answers_for(one) {
-                return false;
-            }
-            let data = self.releases.data_of(one, self.shared.source.kind);
-            writes.push(ClientWrite::new(one.rule.id.clone(), Some(data)));
+            writes.push(ClientWrite::new(one.rule.id.clone(), Some(one.rule.data.clone())));
         }
 
         if writes.is_empty() {
@@ -429,28 +415,18 @@ impl PrefixWriter {
         let is_due = |data: Option<&Bytes>| {
             scope == CommitScope::All || data.is_some_and(|data| RuleVersion::oldest(data).is_pool)
         };
-        let source = self.shared.source.kind;
-        let published = held.iter().filter_map(|it| Some((it.id.as_str(), it.data.as_ref()?)));
-        self.releases.keep_published(import, &published.collect());
-        self.releases.warn_of_closed(import, &self.shared);
-        let skipped = self.releases.skipped_rules(import);
 
-        let rules = import.rules.iter().map(|one| (&one.rule, self.releases.data_of(one, source)));
-        let marker = self.input_marker.iter().map(|rule| (rule, rule.data.clone()));
+        let rules = import.rules.iter().map(|one| &one.rule).chain(&self.input_marker);
         let mut wanted: Vec<WantedRule<'_>> = rules
-            .chain(marker)
-            .map(|(it, data)| WantedRule { id: &it.id, rule: &it.rule, data })
+            .map(|it| WantedRule { id: &it.id, rule: &it.rule, data: it.data.clone() })
             .collect();
 
         let own: Vec<&FetchedRule> =
             held.iter().filter(|it| it.id != self.mark.id.as_str()).collect();
         let kept = self.inherited.preserve(&import.input, &own, &mut wanted);
-        let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept);
-        let wanted = wanted.filter(|(id, _)| !skipped.contains_key(id)).collect();
+        let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept).collect();
 
-        let mut plan = self.refusals.denied.plan(self.differences(wanted, &own), held, is_due);
-        plan.refused.extend(skipped);
-        plan
+        self.refusals.denied.plan(self.differences(wanted, &own), held, is_due)
     }
 
     /// The writes that turn the stored rules in `held` into the `wanted` rules.
@@ -561,13 +537,7 @@ impl PrefixWriter {
     /// Logs the notes of an import that have not been logged yet.
     fn log_notes(&mut self, import: &Import) {
         let mut now = BTreeSet::new();
-        let substituted = if self.releases.has_older() { &import.rules[..] } else { &[] };
-        let of_substitutes = substituted.iter().flat_map(|one| {
-            let notes = one.substitute.iter().flat_map(|substitute| &substitute.notes);
-            notes.map(|note| (one.source.as_str(), note))
-        });
-
-        for (location, note) in import.all_notes().chain(of_substitutes) {
+        for (location, note) in import.all_notes() {
             let closed =
                 if note.closes { " (until then the rule denies all requests)" } else { "" };
             let text = format!("{location}: {}; instead: {}{closed}", note.what, note.instead);

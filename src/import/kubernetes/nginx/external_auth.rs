@@ -133,11 +133,6 @@ impl ExternalAuth {
         }
 
         let Some(signin) = &self.signin else { return json!({ "path": self.path }) };
-        // Record `/` as a fallback for `signInUrl`, because oauth2-proxy redirects by itself there.
-        // This is safe only for a Service, and without a query. Behind a public name, `/` may lead
-        // to an application that approves every request. A query such as `?allowed_groups=` is
-        // checked only at the original path.
-        draft.redirecting_auth_path = (self.path == OAUTH2_PROXY_PATH && is_service).then_some("/");
         if SignInUrl::parse(signin).is_ok() {
             return json!({ "path": self.path, "signInUrl": signin });
         }
@@ -147,7 +142,13 @@ impl ExternalAuth {
         let instead = "use only the variables $scheme and $host, plus $escaped_request_uri, $uri and \
              $request_method in the query string";
         draft.note(Note::new(what, instead));
-        json!({ "path": draft.redirecting_auth_path.unwrap_or(&self.path) })
+
+        // Ask oauth2-proxy at `/`, where it redirects to the sign-in page itself. This is safe only
+        // for a Service, and without a query. Behind a public name, `/` may lead to an application
+        // that approves every request. A query such as `?allowed_groups=` is checked only at the
+        // original path.
+        let path = if self.path == OAUTH2_PROXY_PATH && is_service { "/" } else { &self.path };
+        json!({ "path": path })
     }
 }
 

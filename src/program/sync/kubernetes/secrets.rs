@@ -34,10 +34,6 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// The delay before a failed update is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The first rule format that supports certificates without DNS names. Older nodes would select
-/// such a certificate, and then answer 421.
-const NAMELESS_FORMAT: u32 = 18;
-
 /// The Secrets that the served objects name.
 #[derive(Clone, PartialEq)]
 pub(super) struct References {
@@ -218,14 +214,6 @@ impl SecretSync {
         let mut result = Ok(());
         let mut refused_names = BTreeSet::new();
         for (secret, pair, names) in std::mem::take(&mut plan.uploads) {
-            if pair.names.is_empty() && client.writable_format().await? < Some(NAMELESS_FORMAT) {
-                plan.add_fault(
-                    secret,
-                    "nodes running older versions require a certificate with a DNS name",
-                );
-                continue;
-            }
-
             let source = source(prefix, secret, &references.all);
             match client.put_certificate(&pair.chain, &pair.key, &names, &source).await {
                 Ok(changed) if changed.is_empty() => {}
