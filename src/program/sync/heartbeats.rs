@@ -44,7 +44,7 @@ impl HeartbeatSender {
         mut self,
         following: impl Future<Output = CommandFailure>,
     ) -> CommandFailure {
-        if !self.prefix.sends_heartbeats() {
+        if !self.prefix.sends_heartbeats {
             return following.await;
         }
 
@@ -79,16 +79,7 @@ impl HeartbeatSender {
 
     async fn send(&mut self) -> Result<(), CommandFailure> {
         let heartbeat = self.heartbeat();
-        let acknowledgement = self.client.send(&heartbeat).await?;
-        // Record whether the orchestrator supports heartbeats. If it does not, the marker rule that
-        // announces them must be deleted.
-        self.prefix.set_sends_heartbeats(acknowledgement != Acknowledgement::Unsupported);
-
-        match acknowledgement {
-            Acknowledgement::Unsupported => Err(CommandFailure::failed(
-                "this orchestrator version does not support heartbeats; rules are still being \
-                 updated",
-            )),
+        match self.client.send(&heartbeat).await? {
             Acknowledgement::NotOwner => Ok(()),
             Acknowledgement::Registered if self.has_registered => Ok(()),
             _ if self.started.elapsed() < self.prefix.source.timeout => Ok(()),

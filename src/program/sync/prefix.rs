@@ -7,9 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::os::unix::net::UnixListener;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -98,19 +95,9 @@ pub(super) struct SharedPrefix {
     pub(super) text: String,
     pub(super) source: SyncSource,
     pub(super) health: SyncHealth,
-    sends_heartbeats: Arc<AtomicBool>,
-}
-
-impl SharedPrefix {
     /// Whether this process sends heartbeats. If not, the heartbeat marker is deleted like any
     /// other unwanted rule.
-    pub(super) fn sends_heartbeats(&self) -> bool {
-        self.sends_heartbeats.load(Relaxed)
-    }
-
-    pub(super) fn set_sends_heartbeats(&self, is_sending: bool) {
-        self.sends_heartbeats.store(is_sending, Relaxed);
-    }
+    pub(super) sends_heartbeats: bool,
 }
 
 /// Why rules were not written.
@@ -164,7 +151,7 @@ impl PrefixWriter {
             text: prefix.to_owned(),
             source,
             health: SyncHealth::starting(),
-            sends_heartbeats: Arc::new(AtomicBool::new(claim.sends_heartbeats)),
+            sends_heartbeats: claim.sends_heartbeats,
         };
         Ok(PrefixWriter {
             shared,
@@ -382,7 +369,7 @@ impl PrefixWriter {
         let mut held = self.shared.client.list(&self.shared.text).await?;
         // Ignore drain rules. They belong to operators, even if their ids begin with the prefix.
         held.retain(|rule| !is_drain_rule_id(&rule.id));
-        if self.shared.sends_heartbeats() {
+        if self.shared.sends_heartbeats {
             held.retain(|rule| rule.id != self.heartbeat_marker.as_str());
         }
         Ok(held)
