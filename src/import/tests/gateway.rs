@@ -1,6 +1,7 @@
 //! Manifests of the Gateway API: what is served, what is closed, and what is left out.
 
 use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_to_json;
 
 use crate::choices::Choices;
 use crate::documents::Documents;
@@ -349,4 +350,42 @@ fn empty_lists_of_route_mean_the_same_as_omitted_ones() {
 
     assert_eq!(import.rules[0].notes, []);
     assert_eq!(import.to_yaml().unwrap(), rules(&omitted).to_yaml().unwrap());
+}
+
+/// The rule of an HTTPRoute that has only this entry in `rules`.
+fn only_rule(entry: &Value) -> Value {
+    let route = json!({
+        "apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute",
+        "metadata": { "name": "web" }, "spec": { "rules": [entry] },
+    });
+    let mut documents = Documents::default();
+    documents.read("web.json", &route.to_string(), &|_| None).unwrap();
+
+    let import = documents.translate().finish("");
+    let [one] = &import.rules[..] else { panic!("{import:?}") };
+    assert!(one.notes.iter().all(|note| !note.closes), "{:?}", one.notes);
+    rule_data_to_json(&one.rule.data).unwrap()
+}
+
+#[test]
+fn redirect_to_another_host_keeps_port() {
+    let filter =
+        json!({ "type": "RequestRedirect", "requestRedirect": { "hostname": "b.example" } });
+
+    let rule = only_rule(&json!({ "filters": [filter] }));
+
+    assert_eq!(rule["redirect"]["keepPort"], true, "{rule}");
+}
+
+#[test]
+fn header_modifier_of_one_backend_becomes_group_headers() {
+    let filter =
+        json!({ "type": "RequestHeaderModifier", "requestHeaderModifier": { "remove": ["a"] } });
+    let plain = json!({ "name": "web", "port": 80 });
+    let filtered = json!({ "name": "new", "port": 80, "filters": [filter] });
+
+    let rule = only_rule(&json!({ "backendRefs": [plain, filtered] }));
+
+    let filters = rule["filters"].as_array().unwrap();
+    assert!(filters.iter().any(|it| it.get("groupHeaders").is_some()), "{rule}");
 }
