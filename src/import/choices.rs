@@ -39,7 +39,7 @@ pub struct Choices {
     /// its ports 80 and 443 are removed.
     pub mixed_gateways: BTreeSet<String>,
     /// Whether `sync` creates a Service for each Gateway. In this mode, `sync` also follows the
-    /// Gateway API in the cases where earlier releases deviate from it.
+    /// Gateway API more strictly. For example, an unresolved backend's share of requests fails.
     pub has_gateway_services: bool,
     /// The decision of `sync` for each Gateway, keyed by `NAMESPACE/NAME`. If a Gateway has its own
     /// address, its assigned ports are in `mapped_listeners`.

@@ -36,14 +36,14 @@ pub struct StoredInput {
     /// The ConfigMap of each ingress class, reduced to the keys that affect rules.
     pub config_maps: BTreeMap<String, Value>,
     /// The references from routes to Services in other namespaces that a ReferenceGrant allowed.
-    /// `None` if there was no route, or an earlier release wrote the rules.
+    /// `None` if there was no route, or the stored input lacks this record.
     pub granted: Option<BTreeSet<String>>,
     /// Whether the ConfigMap of ingress-nginx was already missing when the first route was written.
     /// In that case, no rule relies on the ConfigMap for protection.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub began_without_config_map: bool,
     /// The uid of each Gateway that is served at the shared address, by `NAMESPACE/NAME`. None if no
-    /// Gateway has a route, or an earlier release wrote the rules.
+    /// Gateway has a route, or the stored input lacks this record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_gateways: Option<BTreeMap<String, String>>,
 }

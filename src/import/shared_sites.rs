@@ -36,9 +36,6 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
             is_shared
                 && !has_templates
                 && MOVABLE_FILTERS.iter().any(|key| filter.contains_key(*key))
-                // Keep `access` in the rules. Nodes of earlier releases would serve them without
-                // their site, and so without protection.
-                && !filter.contains_key("access")
         };
         let common: Vec<Map<String, Value>> =
             drafts[*first].filters.0.iter().filter(can_move).cloned().collect();
@@ -169,6 +166,7 @@ impl Overlapping {
     }
 }
 
-/// The filters that have the same effect in a site as in a rule.
-const MOVABLE_FILTERS: [&str; 6] =
-    ["access", "redirect", "cors", "requestHeaders", "responseHeaders", "errors"];
+/// The filters that have the same effect in a site as in a rule. `access` stays in the rules, so
+/// that a route is protected even without its site.
+const MOVABLE_FILTERS: [&str; 5] =
+    ["redirect", "cors", "requestHeaders", "responseHeaders", "errors"];

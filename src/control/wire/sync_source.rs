@@ -1,9 +1,9 @@
 //! Encodes the heartbeats of `sync` as protobuf messages, and its markers as rules. The markers
 //! record which source owns a prefix of rule ids, and whether heartbeats are expected from it.
 //!
-//! A marker is a site for a host under `.invalid`, so it has no effect, and older releases store it
-//! like any other rule. The heartbeat marker keeps its data in the labels of a selector that
-//! matches no node.
+//! A marker is a site for a host under `.invalid`, so it has no effect, and is stored like any
+//! other rule. The heartbeat marker keeps its data in the labels of a selector that matches no
+//! node.
 
 use std::time::Duration;
 
@@ -69,7 +69,8 @@ pub fn fingerprint(identity: &str) -> String {
 
 /// Builds the rule for a marker. Returns `None` if `prefix` cannot begin a rule id.
 pub fn marker_rule(marker: Marker, prefix: &str, source: &SyncSource) -> Option<ParsedRule> {
-    // The owner marker's bytes must never change, because released versions of `sync` compare them.
+    // The owner marker's bytes must never change, because `sync` recognises its own
+    // prefix by comparing them with the stored marker.
     let host = format!("{}.{}.owner.invalid", source.fingerprint, source.kind.as_str());
     let data = match marker {
         Marker::Owner => json!({ "site": {}, "match": { "hosts": [host] } }),

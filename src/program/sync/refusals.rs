@@ -2,7 +2,7 @@
 //! does not allow them, or because their named port is unknown or taken.
 //!
 //! An orchestrator refuses a commit as a whole, without naming a rule. The commit is therefore
-//! bisected with dry runs, which works with every release and with every kind of token limit.
+//! bisected with dry runs, which works with every kind of token limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The marker rule `PREFIXsync.input`, which holds the input that `sync` must not forget.
 //!
-//! The marker is an ordinary site with the JSON text in its error pages, so every release can store
-//! it. Its selector matches no node, so clients never see these pages.
+//! The marker is an ordinary site with the JSON text in its error pages. Its selector matches no
+//! node, so clients never see these pages.
 
 use serde_json::{Value, json};
 use tradewind_import::input_state::StoredInput;

@@ -96,17 +96,17 @@ fn sync_never_deletes_rules_of_another_source() {
 #[test]
 fn sync_exits_when_its_prefix_is_taken_over() {
     let orchestrator = Orchestrator::start();
-    let former = MockDocker::start(&["web"]);
+    let previous = MockDocker::start(&["web"]);
     // The flag applies to the first commit only, so this process must not take the prefix back.
-    let former_sync = orchestrator.sync(&former, "a-", &["--take-over"]);
+    let previous_sync = orchestrator.sync(&previous, "a-", &["--take-over"]);
     orchestrator.wait_for_rules("a-", &["sync.owner", "web"]);
     let successor = MockDocker::start(&["api"]);
     let _sync = orchestrator.sync(&successor, "a-", &["--take-over"]);
     orchestrator.wait_for_rules("a-", &["api", "sync.owner"]);
     let before = orchestrator.versions("");
 
-    former.set_containers(&["blog"]);
-    assert_refused(former_sync, "belong to a source other than");
+    previous.set_containers(&["blog"]);
+    assert_refused(previous_sync, "belong to a source other than");
     assert_eq!(orchestrator.versions(""), before);
 }
 

@@ -99,8 +99,8 @@ pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
                     newest.mark_changed();
                     break;
                 }
-                // Log this only once. The RBAC roles of earlier releases do not allow Events, so
-                // with such a role every attempt fails.
+                // Log this only once, because every attempt fails if the RBAC role does not allow
+                // Events.
                 Err(refused) if refused.status != Some(StatusCode::CONFLICT) && !has_logged => {
                     tracing::warn!(why = refused.why, "failed to create a Kubernetes Event");
                     has_logged = true;

@@ -88,8 +88,8 @@ pub(super) fn exclusion_condition(verdict: &GatewayVerdict) -> Option<RouteCondi
 }
 
 /// Returns the `SHARED_ADDRESS` condition for a Gateway with its own address. The reason
-/// `NotChosen` also keeps earlier releases from publishing the Gateway at the shared address
-/// automatically.
+/// `NotChosen` also records that the Gateway must not be published at the shared address
+/// automatically; see `was_not_chosen`.
 pub(super) fn shared_address(place: GatewayPlace) -> Option<RouteCondition> {
     match place {
         GatewayPlace::ByFlags => None,

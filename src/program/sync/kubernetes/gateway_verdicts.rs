@@ -171,8 +171,8 @@ impl VerdictInputs<'_> {
         self.cluster.gateways().filter(is_recorded).map(|it| it.full_name()).collect()
     }
 
-    /// Infers from their statuses which Gateways were at the shared address, because releases up to
-    /// 0.5.0 kept no record. A status is valid evidence, since a new Gateway has none.
+    /// Infers from their statuses which Gateways were at the shared address, if the stored input
+    /// has no record of them. A status is valid evidence, since a new Gateway has none.
     fn were_shared_by_status(&self) -> BTreeSet<String> {
         let is_shared =
             |text: &str| PublishedAddress::parse(text).is_some_and(|it| self.shared.contains(&it));

@@ -28,8 +28,8 @@ impl Patch {
         }
     }
 
-    /// Whether the patch may be refused under the RBAC role of an earlier release, or by an earlier
-    /// version of the Gateway API.
+    /// Whether the patch may be refused because the RBAC role lacks a permission, or because the
+    /// cluster has an earlier version of the Gateway API.
     pub(super) fn is_optional(&self) -> bool {
         ["ancestors", "supportedFeatures"].iter().any(|key| self.status.get(key).is_some())
             || self.path.contains("/listenersets/")

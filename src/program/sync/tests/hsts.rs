@@ -26,8 +26,8 @@ fn config_map(data: &Value) -> AnyObject {
     object("ConfigMap", "ingress-nginx-controller", body)
 }
 
-/// A cluster without a ConfigMap. Each host has two paths, so that its HSTS moves to a site, as in
-/// the rules of earlier releases.
+/// A cluster without a ConfigMap. Each host has two paths, so that its HSTS moves to a site, where
+/// stored rules may have it.
 fn cluster(hosts: &[&str]) -> Cluster {
     let mut cluster = Cluster::for_controller(Some("ours".to_owned()));
     cluster.put(object("IngressClass", "nginx", json!({ "spec": { "controller": "ours" } })));

@@ -129,8 +129,8 @@ impl SimulatedSync {
         self.read_published();
     }
 
-    /// Starts a `sync` after a release that has stored no input.
-    fn upgrade(&mut self) {
+    /// Starts a `sync` that finds published rules, but no stored input.
+    fn restart_without_input(&mut self) {
         self.rules.retain(|id, _| id.as_str() != stored_input::id("k-"));
         self.restart();
     }
@@ -198,7 +198,7 @@ fn random_paths(rng: &mut ChaCha8Rng) -> Vec<&'static str> {
 fn random_edits_never_expose_protected_or_deleted_paths() {
     for seed in seeds(24, 400) {
         let mut rng: ChaCha8Rng = rand::SeedableRng::seed_from_u64(seed);
-        let (is_named, is_upgrade) = (rng.random_bool(0.5), rng.random_bool(0.4));
+        let (is_named, lacks_input) = (rng.random_bool(0.5), rng.random_bool(0.4));
 
         let mut sim = SimulatedSync::new(is_named);
         let mut paths = BTreeMap::from([("hr", vec!["/payroll"]), ("shop", vec!["/", "/jobs"])]);
@@ -208,10 +208,10 @@ fn random_edits_never_expose_protected_or_deleted_paths() {
 
         // Without a stored copy or a name, only a host that is still published shows the list.
         let mut covered = NAMES.to_vec();
-        let mut is_exact = !is_upgrade;
-        if is_upgrade {
+        let mut is_exact = !lacks_input;
+        if lacks_input {
             sim.lose_config_map(rng.random_bool(0.5));
-            sim.upgrade();
+            sim.restart_without_input();
         }
 
         for step in 0..12 {
@@ -261,7 +261,7 @@ fn unread_config_map_blocks_only_new_paths() {
     sim.set_paths("hr", &["/payroll/"]);
     sim.update();
     sim.lose_config_map(false);
-    sim.upgrade();
+    sim.restart_without_input();
     sim.set_paths("hr", &["/jobs", "/payroll/"]);
 
     for _ in 0..2 {
@@ -286,7 +286,7 @@ fn forbidden_config_map_closes_new_hosts_and_paths() {
         let config_maps: Vec<AnyObject> = sim.cluster.of_kind("ConfigMap").cloned().collect();
         sim.lose_config_map(true);
         if !has_copy {
-            sim.upgrade();
+            sim.restart_without_input();
         }
 
         sim.set_paths("hr", &["/jobs", "/payroll"]);
@@ -417,7 +417,7 @@ fn unreadable_reference_grants_allow_only_existing_backends() {
 
     sim.cluster.replace("ReferenceGrant", Vec::new());
     sim.cluster.unreadable.insert("ReferenceGrant");
-    sim.upgrade();
+    sim.restart_without_input();
     assert_eq!(refused(&mut sim, &["default"]), None);
     for _ in 0..2 {
         assert_eq!(refused(&mut sim, &["default", "vault"]).as_deref(), Some("vault/web"));

@@ -93,7 +93,7 @@ fn short_sync_run_or_rolling_update_raises_no_alert() {
     });
     assert_eq!(orchestrator.versions(""), versions);
 
-    // An older release deletes the marker in the same way.
+    // A process without heartbeats deletes the marker.
     assert_eq!(second.terminate(), Some(0));
     let _quiet = orchestrator.sync(&daemon, "a-", &["--heartbeat-timeout", "off"]);
     orchestrator.wait_for_rules("a-", &["sync.owner", "web"]);

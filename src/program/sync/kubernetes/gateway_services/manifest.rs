@@ -69,8 +69,9 @@ impl GatewayServices {
             spec.insert(ADDRESS_FIELD.to_owned(), json!(address.value));
         }
 
-        // Assemble and hash the manifest, and only then add the second owner. The digest thereby
-        // equals that of release 0.5.0, so replicas of that release find nothing to change.
+        // Assemble and hash the manifest, and only then add the second owner. Existing Services
+        // store a digest without that owner, and all replicas must compute the same digest, or they
+        // would keep rewriting the Service.
         let metadata = json!({
             "name": self.service_name(gateway),
             "namespace": self.template.namespace,

@@ -15,9 +15,9 @@ fn gateway_services_survive_until_release_is_uninstalled() {
     let mut sim = SimulatedCluster::new().with_ports(2);
     sim.put("Service", "peers", json!({ "clusterIP": "None", "selector": { "app": "nodes" } }));
     sim.add("web");
-    sim.add("former");
+    sim.add("deleted");
     sim.sync();
-    sim.delete("Gateway", "former");
+    sim.delete("Gateway", "deleted");
     sim.sync();
     let uid = sim.service("web").unwrap()["metadata"]["uid"].clone();
 
@@ -28,7 +28,7 @@ fn gateway_services_survive_until_release_is_uninstalled() {
     sim.add("private");
     sim.sync();
     assert_eq!(sim.service("web").unwrap()["metadata"]["uid"], uid);
-    assert_eq!(sim.waiting, ["default/private"], "the freed port still rests");
+    assert_eq!(sim.waiting, ["default/private"], "the freed port is not yet reusable");
 
     for name in ["peers", "nodes"] {
         sim.delete("Service", name);
