@@ -241,10 +241,7 @@ impl Http {
 
 /// Whether a 404 is an orchestrator's response to an unknown path.
 fn is_from_orchestrator(problem: &ProblemDocument) -> bool {
-    match problem.member("endpoints") {
-        Some(_) => problem.code() == "not_found",
-        None => problem.detail_text() == OLDER_RELEASE_NO_ENDPOINT,
-    }
+    problem.member("endpoints").is_some() && problem.code() == "not_found"
 }
 
 /// Deserialises the JSON of a response.
@@ -279,8 +276,6 @@ pub(crate) fn check_url(url: &str, example: &str) -> Result<(), CommandFailure> 
     }
 }
 
-/// The error detail for an unknown path, from older orchestrators that do not list their endpoints.
-const OLDER_RELEASE_NO_ENDPOINT: &str = "there is no such endpoint";
 /// The advice when the server is not a node's peer port.
 const PEER_PORT_ADVICE: &str = "--node must point to a node's peer port (7500 by default)";
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -156,11 +156,9 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Co
 
     if let Some(chosen) = chosen.filter(|chosen| *chosen != challenge_of(row)) {
         let flag = chosen.as_str();
-        let why =
-            "the certificate entry was modified by an older orchestrator or by another command";
         return Err(CommandFailure::failed(format!("--{flag} no longer applies to {name}"))
-            .evidence(why)
-            .next(format!("upgrade all orchestrators, then run: {}", add(flag))));
+            .evidence("the certificate entry was modified by another command")
+            .next(format!("to change it back, run: {}", add(flag))));
     }
 
     if row.failure.is_empty() {
@@ -225,7 +223,7 @@ fn order_state(row: &CertificateRow) -> String {
     }
 }
 
-/// Returns the ACME challenge of a name, or its default if an older orchestrator reports none.
+/// Returns the ACME challenge of a name, or its default if this program does not know it.
 fn challenge_of(row: &CertificateRow) -> Challenge {
     Challenge::parse_or_default(&row.challenge, &row.name)
 }
@@ -253,8 +251,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_dns_challenge_dropped_by_older_orchestrator() {
-        let row = CertificateRow { name: "shop.example.com".to_owned(), ..Default::default() };
+    fn reports_challenge_changed_by_another_command() {
+        let row = CertificateRow {
+            name: "shop.example.com".to_owned(),
+            challenge: Challenge::Http.as_str().to_owned(),
+            ..Default::default()
+        };
         assert!(check_order(&row, None).is_ok());
         assert!(check_order(&row, Some(Challenge::Http)).is_ok());
         let failure = check_order(&row, Some(Challenge::Dns)).unwrap_err();

@@ -17,9 +17,8 @@ use crate::console::failure::CommandFailure;
 use crate::console::output;
 
 /// The advice for nodes that may not have applied `--drain`.
-const DRAIN_BY_ADDRESS: &str = "--drain only takes effect once a node reaches an orchestrator, and \
- older releases ignore it; to drain a node directly, run: tradewind drain NODE --node \
- http://HOST:7500";
+const DRAIN_BY_ADDRESS: &str = "--drain only takes effect once a node reaches an orchestrator; to \
+ drain a node directly, run: tradewind drain NODE --node http://HOST:7500";
 
 #[derive(Debug, Args)]
 pub(crate) struct RevokeArguments {
@@ -154,14 +153,6 @@ fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
             warning += &format!("; similar names: {}", similar.join(", "));
         }
         warnings.push(warning);
-    }
-
-    if !revoked.older_nodes.is_empty() {
-        warnings.push(format!(
-            "nodes running an older release ({}) still accept tokens created by {name}; upgrade \
-             them, or revoke each holder by name",
-            revoked.older_nodes.join(", ")
-        ));
     }
 
     if drain && !revoked.is_node {

@@ -14,7 +14,7 @@ use tradewind_control::wire::fleet::document::nodes::Drained;
 use tradewind_control::wire::fleet::region_drain::RegionStates;
 use tradewind_control::wire::rules::readiness;
 use tradewind_model::ids::RuleId;
-use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
+use tradewind_model::readiness::drain_rule_id;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_rules::wire::version::RuleVersion;
@@ -35,9 +35,6 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a node to refresh its view of the fleet. A node does so once a second, and
 /// only while the view is being read.
 const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
-/// Part of the error message with which an older orchestrator refuses a drain rule. It is matched
-/// as text, because the error has no field for this cause.
-const OLDER_RELEASE_UNKNOWN_FIELD: &str = "there is no field with the number";
 
 /// Where the rule of a drain is written.
 enum DrainDestination {
@@ -91,7 +88,6 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
     }
 
     // Build and write the drain rule.
-    let older_nodes = destination.older_nodes_warning(region).await?;
     let mut data = json!({ "drain": { "region": region } });
     let note = subject.note.note();
     if !note.message().is_empty() {
@@ -100,17 +96,8 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), CommandFailu
 
     let written = destination.write(rule_id(region)?, Some(data), subject).await;
 
-    // Stop here if the orchestrator is too old for drains. The warnings below would be wrong,
-    // because it reports neither `ready` rules nor the rule formats of its nodes.
-    if let Some(too_old) = written.as_ref().err().and_then(older_orchestrator) {
-        return Err(too_old);
-    }
-
-    // Print the warnings, even if the write has failed.
+    // Warn even if the write has failed.
     let has_ready_rule = warn_without_ready_rule(&held, region);
-    if let Some(warning) = older_nodes {
-        eprintln!("warning: {warning}");
-    }
     written?;
 
     if subject.client.fleet.output == Format::Table {
@@ -205,30 +192,6 @@ impl DrainDestination {
         }
     }
 
-    /// Returns a warning if connected nodes are too old to accept a drain rule.
-    async fn older_nodes_warning(&self, region: &str) -> Result<Option<String>, CommandFailure> {
-        let DrainDestination::Orchestrator(client) = self else { return Ok(None) };
-        let mut older = client.nodes().await?.nodes;
-        older.retain(|node| node.connected && node.rule_format < READINESS_FORMAT);
-
-        let inside = older.iter().filter(|node| node.region.eq_ignore_ascii_case(region));
-        let inside: Vec<&str> = inside.map(|node| node.node.as_str()).collect();
-        if !inside.is_empty() {
-            return Ok(Some(format!(
-                "region drains are not supported by the release on {}, so clients may keep \
-                 connecting; upgrade these nodes, or remove their addresses from DNS manually",
-                inside.join(", ")
-            )));
-        }
-
-        Ok((!older.is_empty()).then(|| {
-            format!(
-                "older nodes in other regions will reject the drain rule, which does not affect \
-                 draining {region}"
-            )
-        }))
-    }
-
     /// Writes the rule, or deletes it if there is no data.
     async fn write(
         &self,
@@ -258,17 +221,6 @@ impl DrainDestination {
     }
 }
 
-/// Returns advice to upgrade if the orchestrator refused the write because it does not know the
-/// field `drain`.
-fn older_orchestrator(failure: &CommandFailure) -> Option<CommandFailure> {
-    failure.summary().contains(OLDER_RELEASE_UNKNOWN_FIELD).then(|| {
-        CommandFailure::failed(
-            "no region was drained: the orchestrator's release does not support region drains",
-        )
-        .next("upgrade all orchestrators first")
-    })
-}
-
 fn rule_id(region: &str) -> Result<RuleId, CommandFailure> {
     drain_rule_id(region).ok_or_else(|| {
         CommandFailure::usage(format!("the region name {region:?} cannot be used in rules"))
@@ -295,19 +247,4 @@ fn warn_without_ready_rule(held: &HeldRules, region: &str) -> bool {
         );
     }
     applies
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn suggests_upgrade_only_for_unknown_field_errors() {
-        let is_older = |evidence: &str| {
-            let failure = CommandFailure::failed("the rules were not applied").evidence(evidence);
-            older_orchestrator(&failure).is_some()
-        };
-        assert!(is_older("unknown_key: there is no field with the number 17 here"));
-        assert!(!is_older("writer may not write rule tradewind.drain.sin"));
-    }
 }

@@ -73,11 +73,9 @@ pub(crate) async fn neighbours(
     output::print(client.fleet.output, &value, || {
         let rows = list(&value).iter().map(|one| {
             let rtt = one["rttMs"].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"));
-            // Fall back to `address` for nodes of earlier releases, which report no `url`.
-            let address = if one["url"].is_string() { "url" } else { "address" };
-            let [node, region, kind, address] =
-                ["node", "region", "kind", address].map(|name| word(one, name));
-            vec![node, region, kind, rtt, address]
+            let [node, region, kind, url] =
+                ["node", "region", "kind", "url"].map(|name| word(one, name));
+            vec![node, region, kind, rtt, url]
         });
         output::table(&["NODE", "REGION", "KIND", "RTT", "ADDRESS"], rows.collect())
     })

@@ -41,7 +41,7 @@ pub(crate) async fn drain(
     if keep && !kept {
         let cause = format!("{name} is out of service until its next restart");
         return Err(CommandFailure::failed(cause)
-            .next("upgrade the node and the orchestrators to use --keep"));
+            .next("check that the node is running, then run this command again"));
     }
 
     let lasting = if kept { ", even after a restart" } else { "" };

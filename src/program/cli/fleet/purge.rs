@@ -153,16 +153,12 @@ fn summary(purges: usize, response: &Value) -> String {
     let mut lines = vec![format!("{issued}; applied on {}", plural(applied, "node"))];
     let count = |key: &str| progress[key].as_u64().unwrap_or_default();
     if progress["byNeighbours"] == true {
-        let found = applied + count("waiting") + count("absent") + count("withoutCache");
+        let found = applied + count("waiting") + count("absent");
         let found = plural(found, "node");
         lines
             .push(format!("purged without an orchestrator; discovered {found} through neighbours"));
     }
 
-    if count("withoutCache") > 0 {
-        let older = plural(count("withoutCache"), "node");
-        lines.push(format!("skipped {older} running an older release with no cache support"));
-    }
     if count("absent") > 0 {
         lines.push(format!(
             "unreachable nodes (will apply the purge on reconnect): {}",

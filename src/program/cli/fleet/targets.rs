@@ -68,10 +68,7 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), CommandFailur
         limit: MAX_LIMIT,
         ..FleetSelection::default()
     };
-    let upgrade = "listing targets requires a release later than 0.3.0; upgrade this server, or \
-                   use `tradewind top`";
-    let list = source.read(&selection).await.and_then(|json| read(&json));
-    let list: FleetList = list.map_err(|failure| failure.or_next(upgrade))?;
+    let list: FleetList = read(&source.read(&selection).await?)?;
 
     let value = json!({ "at": list.at, "total": list.total, "targets": list.targets });
     output::print(client.fleet.output, &value, || {

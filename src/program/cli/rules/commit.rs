@@ -220,9 +220,7 @@ impl Wait {
                 share: Some(self.share),
                 timeout_ms: Some(millis(self.effective_timeout().saturating_sub(begun.elapsed()))),
             };
-            let Some(response) = client.wait_for_rules(request).await? else {
-                return self.for_commit(client, revision).await;
-            };
+            let response = client.wait_for_rules(request).await?;
 
             // Call again unless the wait is over. The orchestrator limits the duration of a call,
             // so a long `--timeout` takes several.
@@ -236,23 +234,6 @@ impl Wait {
                 }
                 return Ok(state);
             }
-        }
-    }
-
-    /// Polls the propagation of the whole commit. This is the fallback for orchestrators up to
-    /// 0.5.0, which cannot report on single rules.
-    async fn for_commit(
-        &self,
-        client: &OrchestratorClient,
-        revision: u64,
-    ) -> Result<Propagation, CommandFailure> {
-        let begun = Instant::now();
-        loop {
-            let state = client.propagation(revision, "").await?;
-            if self.is_over(&state, begun) {
-                return Ok(state);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -301,8 +282,6 @@ impl Wait {
     }
 }
 
-/// How often the propagation is polled at an older orchestrator.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for nodes without `--timeout`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 

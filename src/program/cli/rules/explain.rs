@@ -49,30 +49,28 @@ pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), CommandFailu
     }
 
     let status = read(&node.node_status().await?)?;
-    let explained = read(&json)?;
-    output::print(format, &json, || text(&explained, &status))
+    let explained: ExplanationDocument = read(&json)?;
+    let verdict = read(&json["verdict"])?;
+    output::print(format, &json, || text(&explained, &verdict, &status))
 }
 
 /// Formats an explanation as paragraphs. `status` is the status of the node that answered.
-fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
-    let mut paragraphs = Vec::new();
-    let is_forwarded = if let Some(verdict) = &explained.verdict {
-        paragraphs.extend([verdict_text(verdict), steps_text(&explained.steps)]);
-        verdict.forwarded
-    } else {
-        paragraphs.push(earlier_release_text(explained));
-        explained.rule.is_some() && explained.status.is_none()
-    };
+fn text(
+    explained: &ExplanationDocument,
+    verdict: &VerdictEntry,
+    status: &StatusDocument,
+) -> String {
+    let mut paragraphs = vec![verdict_text(verdict), steps_text(&explained.steps)];
 
     let targets = explained.targets.as_deref().unwrap_or_default();
     let pool_targets = explained.pool_targets.as_deref().unwrap_or_default();
-    if is_forwarded && !targets.is_empty() {
+    if verdict.forwarded && !targets.is_empty() {
         paragraphs.push(targets_text(explained, targets));
-    } else if is_forwarded && !pool_targets.is_empty() {
+    } else if verdict.forwarded && !pool_targets.is_empty() {
         paragraphs.push(pools::targets_table(pool_targets));
     }
 
-    let mut remarks = if is_forwarded { site_settings(explained) } else { Vec::new() };
+    let mut remarks = if verdict.forwarded { site_settings(explained) } else { Vec::new() };
     remarks.extend(other_remarks(explained, status));
     paragraphs.push(
         remarks
@@ -277,77 +275,25 @@ fn millis(ms: Option<f64>) -> String {
     ms.map_or("-".into(), |ms| format!("{ms:.1} ms"))
 }
 
-/// Formats the explanation of an older node, which sends no steps. It names the rule, its sites,
-/// and any response that the node generates itself.
-fn earlier_release_text(explained: &ExplanationDocument) -> String {
-    let Some(rule) = &explained.rule else {
-        return one_line(if explained.why.is_empty() { "no rule" } else { &explained.why })
-            .into_owned();
-    };
-    if explained.action.as_deref() == Some("rejected") {
-        let why = "restricts access for this request, but the rule was rejected by this node, \
-                   which responds with 503";
-        return format!("rule {} {why}", one_line(rule));
-    }
-
-    let version = explained.version.unwrap_or_default();
-    let mut lines = vec![format!("rule {rule} v{version} handles the request")];
-    lines.extend(own_response(explained));
-    lines.extend(explained.sites.iter().map(|id| format!("the site {id} applies")));
-    let protecting = explained.protected_by.iter();
-    lines.extend(protecting.map(|id| format!("access restrictions from {id} also apply")));
-
-    if explained.status.is_none() {
-        lines.push(addressed(&format!(
-            "note: this node runs an older release that omits authentication and rate limits from \
-             this output; to see them, run `tradewind rule get {rule} --effective`"
-        )));
-    }
-
-    lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n")
-}
-
-/// Describes the response that an older node generates itself instead of forwarding the request.
-fn own_response(explained: &ExplanationDocument) -> Option<String> {
-    let status = explained.status.flatten()?;
-    let location = explained.location.clone().flatten().unwrap_or_default();
-
-    Some(match explained.action.as_deref()? {
-        "redirect" => format!("redirects to {} with status {status}", one_line(&location)),
-        "access" => format!("a filter refuses the request with status {status}"),
-        "close" => "a filter closes the connection without a response".to_owned(),
-        "preflight" => format!("a filter responds to the CORS preflight with status {status}"),
-        "maintenance" if status == 503 => {
-            "the host is in maintenance: the proxy responds with status 503".to_owned()
-        }
-        "maintenance" => {
-            format!("the proxy responds with status {status}, regardless of the host's other rules")
-        }
-        _ => format!("the proxy responds directly with status {status}"),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
 
-    #[test]
-    fn explain_renders_response_from_older_release() {
+    fn shown(verdict: &Value) -> String {
         let target = json!({ "url": "http://a:80", "share": 1.0, "state": "ready", "unknown": 1 });
-        let filter =
-            json!({ "setting": "filters", "value": { "basicAuth": {} }, "from": "office" });
-        let mut response = json!({
-            "rule": "shop", "version": 3, "targets": [target], "sites": ["office"], "settings": [filter],
-        });
-        let shown = text(&read(&response).unwrap(), &StatusDocument::default());
-        for part in ["rule shop v3", "site office", "omits authentication", "100.0 %"] {
-            assert!(shown.contains(part), "{part}: {shown}");
-        }
-        assert!(!shown.contains('{'), "{shown}");
-        (response["action"], response["status"]) = (json!("access"), json!(403));
-        let refused = text(&read(&response).unwrap(), &StatusDocument::default());
-        assert!(refused.contains("403") && !refused.contains("100.0 %"), "{refused}");
+        let response = json!({ "rule": "shop", "targets": [target] });
+        text(&read(&response).unwrap(), &read(verdict).unwrap(), &StatusDocument::default())
+    }
+
+    #[test]
+    fn lists_targets_only_for_forwarded_request() {
+        let forwarded = shown(&json!({ "text": "shop forwards it", "forwarded": true }));
+        let refused = shown(&json!({ "text": "refused with 403", "forwarded": false }));
+
+        assert!(forwarded.contains("100.0 %"), "{forwarded}");
+        assert!(refused.contains("403"), "{refused}");
+        assert!(!refused.contains("100.0 %"), "{refused}");
     }
 }

@@ -86,8 +86,8 @@ pub(super) async fn show_commits(
     let connected = client.connect().await?;
     let mut changes = connected.changes(since).await?;
     if let (None, Ok(hour)) = (since, since_ms("1h")) {
-        // Ask again for the whole last hour, because the request without a time returned only one
-        // page. That page is the fallback for earlier releases, which do not accept a time.
+        // Ask again for the whole last hour, because the request without a time returned only the
+        // commits in memory. Those may still be more, because few versions of a rule are stored.
         let whole = connected.changes(Some(hour)).await.unwrap_or_default();
         changes = if whole.len() > changes.len() { whole } else { changes };
     }

@@ -27,7 +27,7 @@ pub(super) async fn check_after(
 ) -> Result<(), CommandFailure> {
     let ids = rules.iter().map(|rule| rule.id.to_string()).collect();
     let mut open = Vec::new();
-    // An error is ignored, because the write has succeeded and older orchestrators lack this call.
+    // An error is ignored, because the write has already succeeded.
     for (id, by) in client.never_matching(ids).await.unwrap_or_default() {
         warn(&id, &by);
 

@@ -10,13 +10,6 @@ use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
 use super::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 
-/// The error message of an older orchestrator that gets names only in a field that it does not
-/// know, such as `dns_names`.
-///
-/// It is matched as text, because the status has no details and the same code as for an invalid
-/// name.
-const OLDER_RELEASE_NO_NAMES: &str = "at least one name is required";
-
 /// The status of a name for which the fleet has certificates. Times are in milliseconds since 1970,
 /// or 0 if absent.
 pub(crate) type CertificateRow = proto::CertificateStatus;
@@ -47,17 +40,9 @@ impl OrchestratorClient {
             Some(Challenge::Http) => message.http_names = names.to_vec(),
         }
 
-        let what = "failed to order the certificate";
-        let added = self.certificate_service().add_certificates(self.request(message)).await;
-        match (added, challenge) {
-            (Ok(added), _) => Ok(added.into_inner().added),
-            (Err(status), Some(challenge)) if status.message() == OLDER_RELEASE_NO_NAMES => {
-                let flag = challenge.as_str();
-                let cause = format!("{what}: this orchestrator version does not support --{flag}");
-                Err(CommandFailure::failed(cause).next("upgrade all orchestrators"))
-            }
-            (Err(status), _) => Err(self.failed(what, &status)),
-        }
+        let mut client = self.certificate_service();
+        let added = client.add_certificates(self.request(message));
+        Ok(self.ask("failed to order the certificate", added).await?.added)
     }
 
     pub(crate) async fn certificates(&self) -> Result<CertificateList, CommandFailure> {

@@ -46,8 +46,7 @@ impl OrchestratorClient {
         self.nodes_with_problems_of("").await
     }
 
-    /// Lists all nodes, together with the problems of one rule. Orchestrators up to 0.5.0 return
-    /// the problems of all rules.
+    /// Lists all nodes, together with the problems of one rule, or of all rules if `rule` is empty.
     pub(crate) async fn nodes_with_problems_of(
         &self,
         rule: &str,
@@ -62,7 +61,7 @@ impl OrchestratorClient {
         }
 
         let head = answer.head.and_then(|signed| signed.head);
-        let mut fleet = FleetStatus {
+        Ok(FleetStatus {
             nodes: nodes.into_iter().map(with_indirect_report).collect(),
             groups: answer.groups.into_iter().map(GroupRow::from).collect(),
             epoch: head.as_ref().map_or(0, |head| head.epoch),
@@ -70,12 +69,7 @@ impl OrchestratorClient {
             fenced: answer.fenced,
             notices: answer.notices,
             problems: Vec::from_wire(&answer.problems, "problems").map_err(malformed)?,
-        };
-
-        if fleet.nodes.iter().any(|node| node.state.is_empty()) {
-            fleet.derive_states();
-        }
-        Ok(fleet)
+        })
     }
 
     /// Returns the newest rule format that the fleet accepts from this client. Orchestrators up to
@@ -156,26 +150,14 @@ impl OrchestratorClient {
         self.ask("failed to fetch the rule", self.fleet().get_propagation(request)).await.map(drop)
     }
 
-    /// Waits until the rules have reached the nodes. Returns `None` if the orchestrator is too old
-    /// for this call.
+    /// Waits until the rules have reached the nodes.
     pub(crate) async fn wait_for_rules(
         &self,
         request: AwaitedRules,
-    ) -> Result<Option<proto::WaitForRulesResponse>, CommandFailure> {
-        match self.fleet().wait_for_rules(self.request(request)).await {
-            Ok(response) => Ok(Some(response.into_inner())),
-            // `PermissionDenied` also means "too old": an orchestrator may deny a method that it
-            // does not know, because it cannot tell which permission is required.
-            Err(status)
-                if matches!(
-                    status.code(),
-                    tonic::Code::Unimplemented | tonic::Code::PermissionDenied
-                ) =>
-            {
-                Ok(None)
-            }
-            Err(status) => Err(self.failed("failed to fetch the propagation status", &status)),
-        }
+    ) -> Result<proto::WaitForRulesResponse, CommandFailure> {
+        let mut client = self.fleet();
+        let response = client.wait_for_rules(self.request(request));
+        self.ask("failed to fetch the propagation status", response).await
     }
 
     /// Fetches the propagation of a revision, or of a rule's newest version. Revision 0 means the
@@ -243,44 +225,6 @@ impl FleetStatus {
             problems: detached.into_iter().chain(outdated).chain(document.problems).collect(),
         }
     }
-
-    /// Derives the node states and problems, which an orchestrator of the first release does not
-    /// report.
-    fn derive_states(&mut self) {
-        let error = |text: String| ProblemEntry {
-            severity: "error".to_string(),
-            text,
-            ..ProblemEntry::default()
-        };
-
-        if !self.fenced.is_empty() {
-            let text = format!("the orchestrator is not accepting writes: {}", self.fenced);
-            self.problems.push(error(text));
-        }
-
-        // List the problems of each node. The first one determines its state.
-        for row in &mut self.nodes {
-            let node = &row.node;
-            let report = row.report.clone().unwrap_or_default();
-            let mut found = Vec::new();
-            if !row.connected {
-                found.push(("gone", format!("{node}: not connected to the orchestrator")));
-            }
-            if !report.alarm.is_empty() {
-                found.push(("alarm", format!("{node}: {}", report.alarm)));
-            }
-            for proto::RejectedRule { id, version, why } in &report.rejected {
-                let text = format!("rule {id} v{version} was rejected by node {node}: {why}");
-                found.push(("rejecting", text));
-            }
-            if row.connected && row.behind_ms > BEHIND_MS {
-                found.push(("behind", format!("{node}: behind for {} ms", row.behind_ms)));
-            }
-
-            row.state = found.first().map_or("live", |(state, _)| state).to_string();
-            self.problems.extend(found.into_iter().map(|(_, text)| error(text)));
-        }
-    }
 }
 
 /// Updates a node's revision and rejected rules from a neighbour's indirect report, which is newer
@@ -299,9 +243,6 @@ pub(super) fn malformed(error: impl Display) -> CommandFailure {
 }
 
 const NODES_PER_PAGE: u32 = 1_000;
-/// How long a node may lag before it is reported as behind. Only used with orchestrators of the
-/// first release.
-const BEHIND_MS: u64 = 1_000;
 /// The age at which a node's view of the fleet is reported as outdated. A node refreshes the view
 /// every second while it has readers.
 const OUTDATED_MS: u64 = 5_000;

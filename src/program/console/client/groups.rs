@@ -1,5 +1,4 @@
-//! The calls for node groups. Each has its own RPC method, so that an older orchestrator refuses
-//! the call instead of mistaking the group for a node.
+//! The calls for node groups.
 
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
@@ -23,9 +22,9 @@ impl OrchestratorClient {
         request: GroupTokenRequest,
     ) -> Result<(String, u64), CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
-        let answer = client.create_group_token(self.request(request)).await;
-        let answer = self.about_group("failed to create the token", answer)?;
-        Ok((answer.token, answer.expires_ms))
+        let response = client.create_group_token(self.request(request));
+        let created = self.ask("failed to create the token", response).await?;
+        Ok((created.token, created.expires_ms))
     }
 
     /// Revokes all existing tokens of a group. Also revokes its certificates, unless `tokens_only`
@@ -38,31 +37,15 @@ impl OrchestratorClient {
     ) -> Result<RevokedGroup, CommandFailure> {
         let request = proto::RevokeGroupRequest { group: group.to_owned(), tokens_only, drain };
         let mut client = IdentityServiceClient::new(self.channel());
-        let answer = client.revoke_group(self.request(request)).await;
-        self.about_group(&format!("failed to revoke group {group}"), answer)
+        let response = client.revoke_group(self.request(request));
+        self.ask(&format!("failed to revoke group {group}"), response).await
     }
 
     /// Removes the disconnected nodes of a group from the orchestrator's list of nodes.
     pub(crate) async fn forget_group(&self, group: &str) -> Result<ForgottenGroup, CommandFailure> {
         let request = proto::ForgetGroupRequest { group: group.to_owned() };
         let mut client = FleetServiceClient::new(self.channel());
-        let answer = client.forget_group(self.request(request)).await;
-        self.about_group(&format!("failed to remove the lost nodes of group {group}"), answer)
-    }
-
-    fn about_group<T>(
-        &self,
-        what: &str,
-        answer: Result<tonic::Response<T>, tonic::Status>,
-    ) -> Result<T, CommandFailure> {
-        answer.map(tonic::Response::into_inner).map_err(|status| {
-            if status.code() != tonic::Code::Unimplemented || !status.message().is_empty() {
-                return self.failed(what, &status);
-            }
-            CommandFailure::failed(format!(
-                "{what}: this orchestrator version does not support node groups"
-            ))
-            .next("upgrade all orchestrators first")
-        })
+        let response = client.forget_group(self.request(request));
+        self.ask(&format!("failed to remove the lost nodes of group {group}"), response).await
     }
 }

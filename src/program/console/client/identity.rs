@@ -1,6 +1,5 @@
 //! Client of IdentityService.
 
-use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 
@@ -18,45 +17,9 @@ impl OrchestratorClient {
         &self,
         request: TokenRequest,
     ) -> Result<(String, u64), CommandFailure> {
-        let has_ports = !request.ports.is_empty();
-        let has_pools = !request.pools.is_empty();
-        let has_only_pools = has_pools && request.write.is_empty() && request.hosts.is_empty();
-
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_token(self.request(request));
         let answer = self.ask("failed to create the token", answer).await?;
-
-        // Refuse a token that lacks a requested limit. An earlier release silently ignores limits
-        // that it does not know, such as pools and ports.
-        let lacks_pools = |grant: Grant| grant.identity.pools().next().is_none();
-        if has_pools && Grant::parse(&answer.token).is_none_or(lacks_pools) {
-            let cause =
-                "failed to create the token: this orchestrator version does not support pools";
-            return Err(
-                CommandFailure::failed(cause).next("upgrade the orchestrators, or omit --pool")
-            );
-        }
-
-        if has_ports
-            && Grant::parse(&answer.token).is_none_or(|it| it.identity.ports().next().is_none())
-        {
-            let cause = "failed to create the token: this orchestrator version does not support \
-                         named ports";
-            return Err(
-                CommandFailure::failed(cause).next("upgrade the orchestrators, or omit --port")
-            );
-        }
-
-        if has_only_pools
-            && Grant::parse(&answer.token).is_some_and(|it| it.identity.has_all_hosts())
-        {
-            let cause = "failed to create the token: this orchestrator's version would grant it \
-                access to all hosts";
-            return Err(
-                CommandFailure::failed(cause).next("upgrade the orchestrators, or add --prefix")
-            );
-        }
-
         Ok((answer.token, answer.expires_ms))
     }
 

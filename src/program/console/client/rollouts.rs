@@ -48,17 +48,7 @@ impl OrchestratorClient {
 
         let service = || self.rollout_service();
         let send = || async { service().stage_rules(self.write_request(request.clone())).await };
-        let answer = match self.write_once(send).await {
-            Ok(answer) => answer,
-            Err(failed) if failed.status.code() == tonic::Code::Unimplemented => {
-                if by_prefix {
-                    return Ok((self.apply(writes, dry_run).await?, None));
-                }
-                return Err(CommandFailure::failed("this orchestrator does not support rollouts")
-                    .next("upgrade the orchestrator, or omit --rollout"));
-            }
-            Err(failed) => return Err(self.not_applied(&failed)),
-        };
+        let answer = self.write_once(send).await.map_err(|failed| self.not_applied(&failed))?;
 
         let applied = AppliedCommit::from(answer.applied.unwrap_or_default());
         let started = Started { id: answer.rollout, rules: answer.rules };

@@ -206,7 +206,7 @@ impl OrchestratorClient {
         self.list_selected(prefix_request(prefix)).await
     }
 
-    /// Lists at least the live rules whose hosts overlap `host`. An older orchestrator lists all.
+    /// Lists at least the live rules whose hosts overlap `host`.
     pub(crate) async fn list_for_host(
         &self,
         host: &str,
@@ -297,27 +297,16 @@ impl OrchestratorClient {
         &self,
         since_ms: Option<u64>,
     ) -> Result<Vec<ListedCommit>, CommandFailure> {
-        let mut client = self.rules();
-        let mut changes = Vec::new();
-        let mut page_token = String::new();
-
-        loop {
+        all_pages(async |page_token| {
+            let mut client = self.rules();
             let request = self.request(proto::ListRecentChangesRequest { since_ms, page_token });
             let page = client.list_recent_changes(request);
             let page = self.ask("failed to list changes", page).await?;
 
-            changes.extend(page.changes.into_iter().map(ListedCommit::from));
-            page_token = match page.next_page_token {
-                Some(next) if !next.is_empty() => next,
-                None if since_ms.is_some() => {
-                    let cause =
-                        "this orchestrator version can only list changes from the last hour";
-                    return Err(CommandFailure::failed(cause)
-                        .next("upgrade the orchestrator, or omit --since"));
-                }
-                _ => return Ok(changes),
-            };
-        }
+            let changes = page.changes.into_iter().map(ListedCommit::from).collect();
+            Ok((changes, page.next_page_token.unwrap_or_default()))
+        })
+        .await
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
     }
 
     let ours = NodeSetup { program: arguments.program, distance };
-    let contenders = LatencyContender::all(arguments.references, &ours)?;
+    let contenders = LatencyContender::all(arguments.references)?;
     let plan = LatencyPlan { ours, rate, lasting: Duration::from_secs(seconds), seed };
 
     let save = |results: &[Value]| {

@@ -5,7 +5,6 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use clap::ValueEnum;
 
@@ -53,15 +52,9 @@ pub(super) struct NodeSetup {
 
 impl LatencyContender {
     /// Returns the Tradewind nodes and the other installed proxies. The default node comes first.
-    pub(super) fn all(
-        references: bool,
-        ours: &NodeSetup,
-    ) -> Result<Vec<LatencyContender>, AnyError> {
+    pub(super) fn all(references: bool) -> Result<Vec<LatencyContender>, AnyError> {
         let hedged = OwnNode { name: "tradewind-hedged", hedges: true, ..OwnNode::DEFAULT };
-        let mut all = vec![LatencyContender::OwnNode(OwnNode::DEFAULT)];
-        if ours.knows_hedging() {
-            all.push(LatencyContender::OwnNode(hedged));
-        }
+        let mut all = Vec::from([OwnNode::DEFAULT, hedged].map(LatencyContender::OwnNode));
 
         let flat = OTHERS.map(|text| (text.to_string(), false));
         for (text, is_tiered) in flat.into_iter().chain(tiered().map(|text| (text, true))) {
@@ -158,15 +151,6 @@ impl OwnNode {
 }
 
 impl NodeSetup {
-    /// Whether the program supports `retry.hedge`. An older build would not start with that
-    /// setting.
-    fn knows_hedging(&self) -> bool {
-        self.program.as_ref().is_none_or(|program| {
-            let schema = Command::new(program).arg("schema").output();
-            schema.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("\"hedge\""))
-        })
-    }
-
     /// Starts a node in front of `targets`, and returns it with the address of its peer port.
     /// `seed` is the peer port of another node.
     pub(super) fn start(
