@@ -1,4 +1,4 @@
-"""Claims about how the dashboard shows documents: healthy, troubled, large, hostile and older ones."""
+"""Claims about how the dashboard shows documents: healthy, unhealthy, large, hostile and basic ones."""
 
 import contextlib
 import itertools
@@ -137,7 +137,7 @@ def parts(setting):
             r"2 certificates need attention, of 4", r"finds no TXT record", r"attempt is in 5 min",
             r"unreachable.*cannot connect", r"silent\s+7 min ago")
 
-        text = screen.show(documents.older(), r"900 requests/s, 0 % failed, p99 31 ms")
+        text = screen.show(documents.basic(), r"900 requests/s, 0 % failed, p99 31 ms")
         text += "".join(screen.tab.visit(page) for page in ["rules", "nodes", "traffic"])
         for absent in ["refused", "protection", "ertificate", "elay", "Sync", "group", "2xx", "drained"]:
             check(absent not in text, absent, "is in", text)

@@ -12,6 +12,7 @@ import threading
 import time
 import urllib.error
 import urllib.request
+from collections import Counter
 
 DAY = 86_400_000
 REGIONS = ["fra", "iad", "sin"]
@@ -69,9 +70,8 @@ def healthy():
             rule("wiki", "wiki.example", 60, refusedShare=0.6, sites=["office"],
                  protection=[password], tls=tls),
             rule("office", "wiki.example", 60, refusedShare=0.6, action="site", targets=[],
-                 protection=[password], rulesAffected=1),
-            {"id": "ready", "version": 1, "action": "ready", "paths": ["= /ready"],
-             "labels": [{"kind": "no_traffic"}]},
+                 protection=[password], rulesAffected=1, labels=[{"kind": "no_traffic"}]),
+            {"id": "ready", "version": 1, "action": "ready", "paths": ["= /ready"]},
         ],
         "rulesTotal": 4,
         "certificates": [{"name": name, **tls} for name in ["shop.example", "wiki.example"]],
@@ -187,17 +187,38 @@ def hostile():
     return spoil(incident())
 
 
-def older():
-    """What an orchestrator of an earlier release knows of the healthy fleet."""
-    newer = {"refusals", "refusedShare", "byStatus", "sites", "protection", "rulesAffected", "tls",
-             "certificates", "certificatesTotal", "relays", "sources", "groups", "group"}
+def basic():
+    """The healthy fleet without optional features, and before any node has reported refusals."""
+    optional = {"refusals", "refusedShare", "byStatus", "sites", "protection", "rulesAffected", "tls",
+                "certificates", "certificatesTotal", "relays", "sources", "groups", "group"}
 
     def without(value):
         if isinstance(value, dict):
-            return {name: without(inner) for name, inner in value.items() if name not in newer}
+            return {name: without(inner) for name, inner in value.items() if name not in optional}
         return [without(inner) for inner in value] if isinstance(value, list) else value
 
     return without(healthy())
+
+
+def with_summaries(fleet):
+    """Adds the keys that a real server derives from its nodes and targets."""
+    nodes = [{"condition": node.get("state", "live"), **node} for node in fleet.get("nodes", [])]
+
+    def conditions(region):
+        """Counts the nodes that the document does not list as live."""
+        listed = [node["condition"] for node in nodes if node["region"] == region["name"]]
+        others = Counter(condition for condition in listed if condition != "live")
+        return +Counter({"live": region["nodes"] - others.total(), **others})
+
+    def targets_in(region):
+        targets = [target for target in fleet["targets"] if target["region"] == region]
+        return {"region": region, "states": Counter(target["state"] for target in targets),
+                "requestsPerSecond": sum(target["requestsPerSecond"] for target in targets)}
+
+    regions = [{"conditions": conditions(region), **region} for region in fleet.get("regions", [])]
+    target_regions = dict.fromkeys(target["region"] for target in fleet.get("targets", []))
+    return {**fleet, "nodes": nodes, "regions": regions,
+            "regionTargets": [targets_in(region) for region in target_regions]}
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -215,7 +236,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def answer(self):
         if self.path.split("?")[0] == "/v1/fleet":
-            return 200, {}, json.dumps(self.server.document).encode()
+            return 200, {}, json.dumps(with_summaries(self.server.document)).encode()
         if self.path == "/v1/fleet/events":
             return 404, {}, b""
         try:

@@ -3,7 +3,7 @@
 // The functions of an action get the values of its button and of its `fields`. `request` gives nothing
 // while a value is missing, and `command` does the same as the request. Both can be lists.
 
-import { conditionOf, conditionsIn } from "./conditions.js";
+import { conditionsIn } from "./conditions.js";
 import { difference } from "./diff.js";
 import { h } from "./dom.js";
 import { changeOf, contentOf, detailOf, rulesWith, versionsOf } from "./fetched.js";
@@ -82,8 +82,8 @@ const drain = {
     const own = detailOf("nodes", node, fleet).value?.nodes[0];
     const region = own && fleet.regions.find((one) => one.name === own.region);
     const serves = (condition) => ["live", "fed"].includes(condition);
-    const others = region && sumOf(conditionsIn(region, fleet), ([it, nodes]) => serves(it) && nodes)
-      - serves(conditionOf(own));
+    const others = region && sumOf(conditionsIn(region), ([it, nodes]) => serves(it) && nodes)
+      - serves(own.condition);
     return [
       paragraph("Its readiness check fails from now on, so that load balancers send new connections "
         + "to other nodes. Open requests are finished."),

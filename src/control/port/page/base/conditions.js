@@ -28,22 +28,13 @@ const CONDITIONS = new Map([
   ["unknown", { text: "no report", tone: "off", shape: "dash" }],
 ]);
 
-/** Documents of older releases have only the state. */
-export const conditionOf = (node) => node.condition || (node.fedBy ? "fed" : node.state ?? "live");
-
 export const styleOf = (condition) =>
   CONDITIONS.get(condition) ?? { text: words(condition), tone: "warn", shape: "square" };
 
 export const isAbsent = (condition) => ["gone", "silent", "lost", "shut_down"].includes(condition);
 
 /** Pairs of a condition and the number of the region's nodes that have it. */
-export function conditionsIn(region, fleet) {
-  if (region.conditions) return Object.entries(region.conditions);
-  const others = (fleet.nodes ?? []).filter((node) => node.region === region.name)
-    .map(conditionOf).filter((condition) => condition !== "live");
-  const counts = [...new Set(others)].map((one) => [one, others.filter((it) => it === one).length]);
-  return [["live", region.nodes - others.length], ...counts].filter(([, nodes]) => nodes > 0);
-}
+export const conditionsIn = (region) => Object.entries(region.conditions ?? {});
 
 /** The shape of a condition, around the origin. */
 export function glyph(condition) {

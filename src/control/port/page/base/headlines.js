@@ -4,7 +4,7 @@ import { visible } from "./format.js";
 
 export const REFUSING_KINDS = ["refusals_rose", "credentials_refused", "limit_refuses_most", "mostly_refused"];
 
-/** The `subject`, the `title`, and both as a `headline`. Older orchestrators send only the text. */
+/** The `subject`, the `title`, and both as a `headline`. A journal entry may have only the text. */
 export function summary({ subject, text, title = text, rule, node, region }) {
   return {
     subject: visible(subject ?? rule ?? node ?? region ?? "fleet"),

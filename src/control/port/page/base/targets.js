@@ -42,14 +42,8 @@ export const targetLink = (url) => h("a", { href: urlOf("targets", url) }, name(
 
 export const regionTargetsUrl = (region) => `#targets?region=${encodeURIComponent(region)}`;
 
-/** `{ region, states, requestsPerSecond }` for each region. Older documents have only single targets. */
-export function targetsByRegion({ regionTargets, targets = [] }) {
-  return regionTargets ?? [...Map.groupBy(targets, (target) => target.region ?? "")].map(([region, some]) => ({
-    region,
-    states: Object.fromEntries([...Map.groupBy(some, (it) => it.state)].map(([word, all]) => [word, all.length])),
-    requestsPerSecond: some.reduce((sum, target) => sum + target.requestsPerSecond, 0),
-  }));
-}
+/** `{ region, states, requestsPerSecond }` for each region. */
+export const targetsByRegion = (fleet) => fleet.regionTargets ?? [];
 
 /** How many targets a region has, and `{ text, tone, targets }` of its worst state if that needs attention. */
 export function regionHealth({ states }) {

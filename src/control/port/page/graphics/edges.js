@@ -1,6 +1,6 @@
 // The lines in the picture of the fleet: neighbour links, feeds, and requests between regions.
 
-import { conditionOf, isAbsent } from "../base/conditions.js";
+import { isAbsent } from "../base/conditions.js";
 import { svg } from "../base/dom.js";
 import { count, duration, isKnown, percent, regionName, visible } from "../base/format.js";
 import { distance } from "./layout.js";
@@ -47,7 +47,7 @@ function towards(from, to, ahead, aside = 0) {
 const halfway = (from, to, aside) => towards(from, to, distance(from, to) / 2, aside);
 
 function nodeLinks(drawn) {
-  const isRunning = (node) => node && !isAbsent(conditionOf(node));
+  const isRunning = (node) => node && !isAbsent(node.condition);
   return [...drawn.values()].flatMap((node) =>
     (node.neighbours ?? []).map((one) => drawn.get(one)).filter(isRunning)
       .map((other) => ({ from: node, to: other, ends: [`node ${node.name}`, `node ${other.name}`] })));
@@ -101,7 +101,7 @@ function detourArrow([from, through, to], style) {
 }
 
 function feedArrows(drawn, regions) {
-  const fed = [...drawn.values()].filter((node) => conditionOf(node) === "fed" && drawn.has(node.fedBy));
+  const fed = [...drawn.values()].filter((node) => node.condition === "fed" && drawn.has(node.fedBy));
   const isLive = (node) => drawn.get(node)?.state === "live";
   reporters = new Map(fed.map((node) => [node.name, [reporters.get(node.name)].find(isLive) ?? node.fedBy]));
   return [...reporters].map(([node, by]) => {

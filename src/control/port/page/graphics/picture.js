@@ -3,7 +3,7 @@
 // A few regions stand in a line, with arrows on one side and texts on the other. `layout.js` places more
 // of them on a map. `shelf.js` draws their targets, and `edges.js` what connects them.
 
-import { conditionLabel, conditionOf, conditionsIn, glyph, isNotReady, styleOf }
+import { conditionLabel, conditionsIn, glyph, isNotReady, styleOf }
   from "../base/conditions.js";
 import { h, svg } from "../base/dom.js";
 import { abbreviated, count, duration, isKnown, percent, plural, regionName, someOf, sumOf, visible, widthOf, wrapped }
@@ -125,7 +125,7 @@ const captionHeight = (region) => CAPTION.y + LINE * (region.nodeLines?.length ?
 /** Names that do not fit into their region stand in its caption. Of many nodes, only those in trouble do. */
 function nodeLines(region, radius, width) {
   if (hasNames(region, radius) && region.listed.length === region.nodes) return [];
-  return region.listed.map((node) => ({ name: node.name, tone: styleOf(conditionOf(node)).tone }))
+  return region.listed.map((node) => ({ name: node.name, tone: styleOf(node.condition).tone }))
     .filter(({ tone }) => isTrouble(tone) || region.nodes <= MAX_LISTED_NODES)
     .slice(0, MAX_LISTED_NODES)
     .flatMap(({ name, tone }) => wrapped(visible(name), width).map((text) => ({ text, tone: isTrouble(tone) && tone })));
@@ -151,7 +151,7 @@ function drawnNodes(region) {
 }
 
 function regionDisc(region, view) {
-  const counts = conditionsIn(region, view.fleet);
+  const counts = conditionsIn(region);
   const about = counts.map(([condition, nodes]) => `${count(nodes)} ${styleOf(condition).text}`);
   const kinds = ["disc", regionSummary(region)[0] === "bad" && "failing", region.drained && "drained"];
   return svg("a", { href: region.nodes > 0 ? regionUrl(region.name) : regionTargetsUrl(region.name),
@@ -199,7 +199,7 @@ function regionSummary(region) {
 }
 
 function nodeMark(node, { fleet, spread }) {
-  const condition = conditionOf(node);
+  const condition = node.condition;
   const isWaiting = node.revision < fleet.position?.revision && isKnown(node.revision);
   const arrives = spread && node.arrival;
   const delay = Math.min(MAX_DELAY_MS, SLOW_MOTION * (node.arrival?.afterMs ?? 0));
@@ -219,7 +219,7 @@ const legendText = (condition, fleet) =>
   (condition === "live" && !fleet.detached ? "fed by the stream" : styleOf(condition).text);
 
 function pictureLegend(regions, fleet) {
-  const all = regions.flatMap((region) => conditionsIn(region, fleet));
+  const all = regions.flatMap(conditionsIn);
   const flows = drawnFlows(regions, fleet).map((flow) => flow.text);
   const sample = (kind, text) => h("span", {}, svg("svg", { width: 20, height: 12,
     "aria-hidden": "true" }, svg("path", { class: kind, d: "M0 6H20" })), text);

@@ -11,7 +11,7 @@ const SPARKLINE_STEPS = 90;
 
 export function tiles(fleet) {
   const { traffic = {}, history = {}, cache: caches } = fleet;
-  const counts = (fleet.regions ?? []).flatMap((region) => conditionsIn(region, fleet));
+  const counts = (fleet.regions ?? []).flatMap(conditionsIn);
   const running = sumOf(counts, ([it, nodes]) => (isAbsent(it) || it === "unknown" ? 0 : nodes));
   const troubled = sumOf(fleet.regions ?? [], (region) => region.attention);
   const other = traffic.abandonedShare > (traffic.refusedShare ?? 0) ? "abandoned" : "refused";

@@ -24,7 +24,7 @@ export function nodeChart(node, fleet, ui) {
   return chartSection("Requests", history, [...recent, ...(earlier || [])], ui);
 }
 
-/** Orchestrators up to 0.3.0 send no history. */
+/** Shows nothing until the history has been fetched. */
 function chartSection(title, history, commits, ui, counted) {
   const distinct = [...new Map(commits.map((commit) => [commit.revision, commit])).values()];
   return history && h("section", { "data-key": "chart" },

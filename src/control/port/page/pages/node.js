@@ -1,7 +1,7 @@
 // The page of one node: its process, its chart, its feed, its neighbours, and its latencies to targets.
 
 import { command, next } from "../base/commands.js";
-import { conditionLabel, conditionOf, isAbsent, styleOf } from "../base/conditions.js";
+import { conditionLabel, isAbsent, styleOf } from "../base/conditions.js";
 import { actionButton } from "../base/dialog.js";
 import { h, name } from "../base/dom.js";
 import { detailOf } from "../base/fetched.js";
@@ -26,7 +26,7 @@ export function nodePage(id, fleet, ui) {
   const node = value?.nodes.find((one) => one.name === id);
   const title = h("h2", {}, h("span", {}, "Node "), name(visible(id)));
   if (!node) return [title, note(value ? "The fleet has no node with this name." : failure ?? "Loading …")];
-  const condition = conditionOf(node);
+  const condition = node.condition;
   // The problems of its state are shown with that state.
   const problems = (fleet.problems ?? []).filter((it) => (it.nodes ?? [it.node]).includes(id) && it.next !== node.next);
   const detail = nodeDetail(node, fleet);
@@ -56,7 +56,7 @@ export function nodePage(id, fleet, ui) {
 
 function processFacts(node, now) {
   const { startedAt, memoryBytes, memoryLimitBytes, connections } =
-    (!isAbsent(conditionOf(node)) && node.links?.process) || {};
+    (!isAbsent(node.condition) && node.links?.process) || {};
   return facts([
     ["Clients connect to", visible(node.addresses?.traffic.join(", "))],
     ["Named ports", node.addresses?.ports && visible(node.addresses.ports.join(", "))],

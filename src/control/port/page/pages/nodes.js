@@ -1,6 +1,6 @@
 // The page of all nodes: their regions, the nodes with those in trouble first, and node groups.
 
-import { conditionLabel, conditionOf } from "../base/conditions.js";
+import { conditionLabel } from "../base/conditions.js";
 import { actionButton } from "../base/dialog.js";
 import { h, name } from "../base/dom.js";
 import { selectionOf } from "../base/fetched.js";
@@ -47,7 +47,7 @@ function regionChip(region, isChosen) {
 const columns = (fleet) => [
   { title: "node", sort: "name", cell: (node) => nodeLink(node.name) },
   { title: "region", kind: "narrow", sort: "region", cell: (node) => name(regionName(node.region)) },
-  { title: "state", kind: "narrow", sort: "state", cell: (node) => conditionLabel(conditionOf(node)) },
+  { title: "state", kind: "narrow", sort: "state", cell: (node) => conditionLabel(node.condition) },
   { title: "detail", cell: (node) => nodeDetail(node, fleet) },
   { title: "revision", kind: "number", sort: "revision", cell: (node) => String(node.revision ?? UNKNOWN) },
   { title: "req/s", kind: "number", sort: "requests", cell: (node) => count(node.requestsPerSecond) },
@@ -59,7 +59,7 @@ export function nodeDetail(node, fleet) {
   return [
     visible(node.detail),
     node.state === "provisional" && PROVISIONAL,
-    node.draining && conditionOf(node) !== "draining" && "drained, too",
+    node.draining && node.condition !== "draining" && "drained, too",
     node.programVersion && node.programVersion !== fleet.source?.programVersion
       && `runs ${visible(node.programVersion)}`,
   ].filter(Boolean).join(", ");

@@ -84,8 +84,8 @@ const passing = ({ passes, connections }) => passes
   && h("div", {}, h("span", { class: "tag" }, PASSED[passes]), plural(connections?.open ?? 0, "open connection"));
 
 export function ruleLabels(rule, fleet) {
-  // Older nodes report no traffic of sites, readiness checks are no traffic, and drains get none.
-  const isCounted = !["site", "ready", "drain"].includes(rule.action);
+  // The traffic of sites is missing from summaries in which it does not fit.
+  const isCounted = rule.action !== "site";
   return (rule.labels ?? []).filter((label) => isCounted || label.kind !== "no_traffic")
     .map((label) => h("span", { class: isOdd(label) ? "label warn" : "label" },
       labelText(label, fleet)));

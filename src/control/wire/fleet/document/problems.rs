@@ -207,8 +207,8 @@ impl ProblemEntry {
         self.severity == "error"
     }
 
-    /// Whether the problem has a high urgency. Releases up to 0.5.0 send no urgency, so all their
-    /// errors are urgent.
+    /// Whether the problem has a high urgency. An entry in a stored journal may lack the urgency,
+    /// and is then urgent if it is an error.
     pub fn is_urgent(&self) -> bool {
         self.urgency.as_deref().map_or(self.is_error(), |it| it == Urgency::High.as_str())
     }
