@@ -8,7 +8,7 @@ use tradewind_rules::filters::{FilterEffect, KINDS};
 
 use crate::port::problem;
 
-/// The dashboard's HTML, with a placeholder for the tables.
+/// The dashboard's HTML, with placeholders for the parts that the server fills in.
 const INDEX: &str = include_str!("index.html");
 /// The form that asks for the token.
 pub(super) const LOGIN: &str = include_str!("login.html");

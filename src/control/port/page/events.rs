@@ -20,7 +20,7 @@ use crate::port::{background, event_stream, problem};
 use crate::wire::fleet::selection::FleetSelection;
 
 /// Builds the fleet document as JSON on a blocking thread.
-pub(super) async fn document(make: &FleetDocument, selection: FleetSelection) -> Bytes {
+async fn document(make: &FleetDocument, selection: FleetSelection) -> Bytes {
     let make = make.clone();
     tokio::task::spawn_blocking(move || make(&selection)).await.unwrap_or_default()
 }

@@ -10,9 +10,9 @@ use http::StatusCode;
 use http::header::{LOCATION, SET_COOKIE};
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
+use tradewind_model::text::invisible::is_invisible;
 use tradewind_platform::identity::grant::BadToken;
 
-use super::markup::Markup;
 use super::{Dashboard, assets, page};
 use crate::port::caller::Caller;
 use crate::port::problem;
@@ -65,9 +65,27 @@ pub(super) async fn log_out(State(site): State<Dashboard>) -> Response {
 /// Renders the reader's name and the logout button. Empty unless the reader has their own token.
 pub(super) fn session(reader: &Caller) -> String {
     let Caller::Known(identity) = reader else { return String::new() };
-    let mut form = Markup(r#"<form method="post" action="logout">"#.to_owned());
-    form.text(&identity.to_string());
-    form.0 + r#" <button class="quiet">Log out</button></form>"#
+    let name = escaped(&identity.to_string());
+    format!(
+        r#"<form method="post" action="logout">{name} <button class="quiet">Log out</button></form>"#
+    )
+}
+
+/// Escapes text for HTML, and makes its invisible characters visible.
+fn escaped(text: &str) -> String {
+    let mut html = String::new();
+    for c in text.chars() {
+        match c {
+            '&' => html.push_str("&amp;"),
+            '<' => html.push_str("&lt;"),
+            '>' => html.push_str("&gt;"),
+            '"' => html.push_str("&quot;"),
+            '\'' => html.push_str("&#39;"),
+            c if is_invisible(c) => html.extend(c.escape_unicode()),
+            c => html.push(c),
+        }
+    }
+    html
 }
 
 fn token(form: &[u8]) -> String {
@@ -81,3 +99,15 @@ fn token(form: &[u8]) -> String {
 const FORM_BYTES: usize = 8 * 1_024;
 /// The timeout for receiving the whole form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_markup_and_invisible_characters() {
+        let html = escaped("<script>alert('1')</script>\u{202e}\"&");
+
+        assert_eq!(html, "&lt;script&gt;alert(&#39;1&#39;)&lt;/script&gt;\\u{202e}&quot;&amp;");
+    }
+}

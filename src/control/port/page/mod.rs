@@ -1,8 +1,7 @@
 //! The dashboard, which every HTTP control port serves.
 //!
 //! `index.html` and its scripts show the document of `GET /v1/fleet`, which `events` serves.
-//! `plain` renders the same document as tables for browsers without JavaScript. `login` asks for a
-//! token if the port requires one.
+//! `login` asks for a token if the port requires one.
 //!
 //! Invariant: nothing is loaded from other origins, and no script or style is inline. The content
 //! security policy of each response enforces this.
@@ -10,8 +9,6 @@
 pub mod assets;
 mod events;
 mod login;
-mod markup;
-mod plain;
 
 use std::sync::Arc;
 
@@ -98,12 +95,8 @@ async fn index(State(site): State<Dashboard>, request: Request) -> Response {
     }
     let Some(reader) = site.access.reader(&request) else { return login::form(None) };
 
-    let document = events::document(&site.document, FleetSelection::default()).await;
-    let tables = plain::tables(&serde_json::from_slice(&document).unwrap_or_default());
-
     let index = assets::index().replace("data-rights", &permissions(&reader));
-    let index = index.replace("<!-- session -->", &login::session(&reader));
-    page(index.replace("<!-- tables -->", &tables))
+    page(index.replace("<!-- session -->", &login::session(&reader)))
 }
 
 /// Renders the reader's permissions as HTML attributes, so that the scripts can hide buttons that

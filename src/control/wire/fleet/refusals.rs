@@ -24,7 +24,7 @@ const NEARLY_ALL_SHARE: f64 = 0.95;
 
 /// Chooses the colour of the dashboard's headline from the traffic alone, ignoring the fleet's
 /// problems.
-pub(crate) fn traffic_tone(document: &FleetDocument) -> &'static str {
+pub(super) fn traffic_tone(document: &FleetDocument) -> &'static str {
     let requests = document.traffic.requests_per_second.unwrap_or_default();
     let unusual = document.refusals.iter().filter(|it| !USUAL_CAUSES.contains(&it.cause.as_str()));
     let unusual: f64 = unusual.map(|it| it.requests_per_second).sum();
@@ -84,5 +84,32 @@ pub(super) fn add_history(history: &mut History, hour: &[Option<&RefusalStep>]) 
     for (class, name) in StatusClasses::NAMES.into_iter().enumerate() {
         let rates = series(&|step| Some(rate(step.by_status.0[class], STEP.as_secs_f64())));
         history.by_status.get_or_insert_default().insert(name.to_owned(), rates);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn headline_is_not_green_when_most_clients_are_refused() {
+        for (cause, refused, wanted) in [
+            ("access", 49.0, "good"),
+            ("access", 50.0, "warn"),
+            ("no_credentials", 94.0, "good"),
+            ("no_credentials", 95.0, "idle"),
+            ("no_rule", 94.0, "good"),
+        ] {
+            let document = json!({
+                "traffic": { "requestsPerSecond": 100.0, "refusedShare": refused / 100.0 },
+                "refusals": [{ "cause": cause, "requestsPerSecond": refused }],
+            });
+            let document = FleetDocument::deserialize(document).unwrap();
+
+            assert_eq!(traffic_tone(&document), wanted, "{refused} % for {cause}");
+        }
     }
 }
