@@ -1067,7 +1067,6 @@ components:
         changedMs: { type: integer }
         data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
         rollout: { $ref: "#/components/schemas/Rollout" }
-      patternProperties: { _: { deprecated: true, description: The same field in snake case. } }
     Nodes:
       type: object
       required: [epoch, revision, fenced, nodes]
@@ -1105,7 +1104,6 @@ components:
         state: { type: string }
         detail: { type: string }
         next: { type: string }
-      patternProperties: { _: { deprecated: true, description: The same field in snake case. } }
     Propagation:
       description: "`GetPropagationResponse` in fleet.proto describes the fields."
       type: object
@@ -1128,7 +1126,6 @@ components:
         waiting: { type: array, items: { type: string } }
         unreachable: { type: array, items: { type: string } }
         rejections: { type: array, items: { $ref: "#/components/schemas/Rejection" } }
-      patternProperties: { _: { deprecated: true, description: The same field in snake case. } }
     Rejection:
       type: object
       required: [node, rule, why, version]

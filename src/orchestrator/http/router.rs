@@ -226,8 +226,8 @@ fn rule_json(record: &Record, caller: &Caller) -> Value {
     let mut rule = json!({
         "version": record.version.get(),
         "revision": record.revision.0,
-        "created_ms": record.created.0,
-        "changed_ms": record.changed.0,
+        "createdMs": record.created.0,
+        "changedMs": record.changed.0,
         "data": data,
     });
 
@@ -237,7 +237,7 @@ fn rule_json(record: &Record, caller: &Caller) -> Value {
     if record.body.data().is_some_and(|data| !caller.sees(record.id.as_str(), data)) {
         hide_json(&mut rule);
     }
-    both_cases(rule)
+    rule
 }
 
 async fn nodes(State(site): State<RouterState>) -> Response {
@@ -258,19 +258,19 @@ async fn nodes(State(site): State<RouterState>) -> Response {
     for node in &table.nodes {
         let report = node.report.as_ref();
         let active = report.and_then(|report| report.active.as_ref());
-        rows.push(both_cases(json!({
+        rows.push(json!({
             "node": node.node,
             "region": node.region,
             "labels": node.labels,
-            "traffic_addresses": node.traffic_addresses,
-            "peer_address": node.peer_address,
+            "trafficAddresses": node.traffic_addresses,
+            "peerAddress": node.peer_address,
             "url": PeerAddr::parse(&node.peer_address).map(|peer| peer.url(has_tls)),
-            "program_version": node.program_version,
+            "programVersion": node.program_version,
             "connected": node.connected,
-            "last_seen_ms_ago": node.last_seen_ms_ago,
-            "behind_ms": node.behind_ms,
-            "active_revision": active.map(|active| active.revision),
-            "active_epoch": active.map(|active| active.epoch),
+            "lastSeenMsAgo": node.last_seen_ms_ago,
+            "behindMs": node.behind_ms,
+            "activeRevision": active.map(|active| active.revision),
+            "activeEpoch": active.map(|active| active.epoch),
             "feed": report.map(|report| report.feed.clone()),
             "path": report.map(|report| report.path.clone()),
             "overrides": report.map(|report| report.overrides),
@@ -280,7 +280,7 @@ async fn nodes(State(site): State<RouterState>) -> Response {
             "state": node.state,
             "detail": node.detail,
             "next": node.next,
-        })));
+        }));
     }
 
     axum::Json(json!({
@@ -331,7 +331,7 @@ async fn propagation(
         })
     });
 
-    axum::Json(both_cases(json!({
+    axum::Json(json!({
         "epoch": spread.position.as_ref().map(|position| position.epoch),
         "revision": spread.position.as_ref().map(|position| position.revision),
         "connected": spread.connected,
@@ -339,39 +339,17 @@ async fn propagation(
         "rejected": spread.rejected,
         "unreached": spread.unreached,
         "timed": spread.timed,
-        "p50_ms": spread.p50_ms,
-        "p99_ms": spread.p99_ms,
-        "last_ms": spread.last_ms,
-        "last_node": spread.last_node,
-        "by_stream": spread.by_stream,
-        "by_peer": spread.by_peer,
+        "p50Ms": spread.p50_ms,
+        "p99Ms": spread.p99_ms,
+        "lastMs": spread.last_ms,
+        "lastNode": spread.last_node,
+        "byStream": spread.by_stream,
+        "byPeer": spread.by_peer,
         "waiting": spread.waiting,
         "unreachable": unreachable.collect::<Vec<String>>(),
         "rejections": rejections.collect::<Vec<Value>>(),
-    })))
+    }))
     .into_response()
-}
-
-/// Adds a camel-case copy of each snake-case key. All other endpoints use camel case, and the
-/// snake-case keys remain for clients of the first release.
-fn both_cases(mut object: Value) -> Value {
-    let Some(map) = object.as_object_mut() else { return object };
-    let others: Vec<(String, Value)> = map
-        .iter()
-        .filter(|(key, _)| key.contains('_'))
-        .map(|(key, value)| (camel_case(key), value.clone()))
-        .collect();
-    map.extend(others);
-    object
-}
-
-fn camel_case(key: &str) -> String {
-    let mut words = key.split('_');
-    let first = words.next().unwrap_or_default().to_owned();
-    words.fold(first, |all, word| {
-        let (initial, rest) = word.split_at_checked(1).unwrap_or((word, ""));
-        all + &initial.to_ascii_uppercase() + rest
-    })
 }
 
 /// The maximum number of rules in one response.
