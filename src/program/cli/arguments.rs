@@ -8,7 +8,7 @@ use super::access::identity::{JoinTokenArguments, TokenArguments};
 use super::access::keys::KeysArguments;
 use super::access::revoke::RevokeArguments;
 use super::completion;
-use super::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
+use super::connection::{ClientArguments, FleetArguments};
 use super::fleet::check::CheckArguments;
 use super::fleet::drain_arguments::{DrainArguments, SubjectArguments};
 use super::fleet::nodes::ForgetArguments;
@@ -97,7 +97,7 @@ pub(crate) enum Command {
         #[arg(add = completion::rules())]
         rule: Option<String>,
         #[command(flatten)]
-        client: FleetOnlyArguments,
+        client: FleetArguments,
     },
     /// Show a node's latency estimates for its targets
     Latency {
@@ -153,7 +153,7 @@ pub(crate) enum Command {
         name: Option<String>,
     },
     /// List saved fleets and switch between them
-    #[command(subcommand, name = "fleet", visible_alias = "cluster")]
+    #[command(subcommand, name = "fleet")]
     Cluster(ClusterCommand),
     /// Revoke all existing certificates and tokens of a node, node group, user or program
     Revoke(RevokeArguments),

@@ -35,16 +35,6 @@ pub(crate) struct FleetArguments {
     pub(crate) output: Format,
 }
 
-/// For commands that took `--node` in the first release, and talked to an orchestrator all the same.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct FleetOnlyArguments {
-    #[command(flatten)]
-    fleet: FleetArguments,
-    /// Has no effect
-    #[arg(long, hide = true)]
-    node: Option<String>,
-}
-
 /// The flags of commands that talk to either an orchestrator or a node.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientArguments {
@@ -246,7 +236,7 @@ impl FleetArguments {
         }
     }
 
-    /// Returns the validated URLs of `--orchestrator`, for `cluster add`.
+    /// Returns the validated URLs of `--orchestrator`, for `fleet add`.
     pub(super) fn urls(&self) -> Result<Vec<String>, CommandFailure> {
         let urls = entries(&self.orchestrator);
         urls.iter().try_for_each(|url| check_url(url, ORCHESTRATOR))?;
@@ -293,17 +283,6 @@ impl FleetArguments {
                 .evidence(format!("known nodes: {}", known.join(", ")))
         })?;
         destination.node(found).await
-    }
-}
-
-impl FleetOnlyArguments {
-    pub(crate) fn fleet(&self) -> &FleetArguments {
-        if self.node.is_some() {
-            eprintln!(
-                "warning: --node has no effect because this command always queries the orchestrator"
-            );
-        }
-        &self.fleet
     }
 }
 

@@ -63,7 +63,7 @@ fn parse(words: Vec<OsString>, variables: &Variables) -> Result<Arguments, Comma
     let command = variables.bind(help::grouped(Arguments::command()));
     let words = syntax_hints::rewrite(words, &command)?;
     let words = settings_file::expand(words, &command, &|name| variables.value(name))?;
-    let mut matches = command.get_matches_from(words);
+    let mut matches = syntax_hints::matches(command, &words).unwrap_or_else(|error| error.exit());
     Ok(Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit()))
 }
 
@@ -110,7 +110,7 @@ fn run(arguments: Arguments) -> Result<(), CommandFailure> {
         Command::Get(arguments) => wait_for(rule::get(&arguments)),
         Command::Status(arguments) => wait_for(status::status(&arguments)),
         Command::Propagation { rule, client } => {
-            wait_for(status::propagation(rule.as_deref(), client.fleet()))
+            wait_for(status::propagation(rule.as_deref(), &client))
         }
         Command::Latency { name, client } => wait_for(inspect::latency(name.as_deref(), &client)),
         Command::Neighbours { name, client } => {

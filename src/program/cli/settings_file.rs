@@ -13,6 +13,7 @@ use toml::{Table, Value};
 use tradewind_model::text::file_text;
 use tradewind_rules::schema::problems::did_you_mean;
 
+use super::syntax_hints::flag_meant;
 use crate::console::failure::CommandFailure;
 
 /// Inserts the settings of the file as flags after the name of the command. `is_set` reads an
@@ -84,7 +85,7 @@ impl SettingsReader<'_> {
     /// environment already sets it.
     fn setting(&mut self, name: &str, argument: &Arg, value: &Value) {
         let variable = argument.get_env().and_then(|name| name.to_str());
-        let has_flag = names(argument).any(|name| self.rest.iter().any(|it| is_flag(it, name)));
+        let has_flag = self.rest.iter().any(|word| is_flag(word, name));
 
         // Check the type and the number of the values.
         let Some(values) = flag_values(value) else {
@@ -128,7 +129,8 @@ impl SettingsReader<'_> {
 
     fn unknown(&mut self, name: &str) {
         let known: Vec<&str> = self.role.get_arguments().filter_map(Arg::get_long).collect();
-        let hint = did_you_mean(name, &known).map_or_else(String::new, |hint| format!(": {hint}"));
+        let meant = flag_meant(name, self.role).unwrap_or(name);
+        let hint = did_you_mean(meant, &known).map_or_else(String::new, |hint| format!(": {hint}"));
         self.wrong.push(format!("{name}: unknown setting{hint}"));
     }
 }
@@ -155,12 +157,7 @@ fn file(
 }
 
 fn argument<'a>(role: &'a Command, name: &str) -> Option<&'a Arg> {
-    role.get_arguments().find(|argument| names(argument).any(|known| known == name))
-}
-
-/// The long name of a flag, and its aliases.
-fn names(argument: &Arg) -> impl Iterator<Item = &str> {
-    argument.get_long().into_iter().chain(argument.get_all_aliases().into_iter().flatten())
+    role.get_arguments().find(|argument| argument.get_long() == Some(name))
 }
 
 fn is_flag(word: &OsString, name: &str) -> bool {
@@ -260,15 +257,20 @@ mod tests {
     }
 
     #[test]
-    fn both_names_of_hot_restart_work_as_setting_and_flag() {
-        for key in ["hot-restart", "hand-over"] {
-            let text = format!("id = \"a\"\n{key} = \"file.sock\"\n");
-            let socket = |flags| node(expanded(&text, flags, &[]).unwrap()).hot_restart.unwrap();
+    fn hot_restart_flag_overrides_setting() {
+        let text = "id = \"a\"\nhot-restart = \"file.sock\"\n";
+        let socket = |flags| node(expanded(text, flags, &[]).unwrap()).hot_restart.unwrap();
 
-            assert_eq!(socket(&[]), Path::new("file.sock"));
-            assert_eq!(socket(&["--hot-restart=flag.sock"]), Path::new("flag.sock"));
-            assert_eq!(socket(&["--hand-over=flag.sock"]), Path::new("flag.sock"));
-        }
+        assert_eq!(socket(&[]), Path::new("file.sock"));
+        assert_eq!(socket(&["--hot-restart=flag.sock"]), Path::new("flag.sock"));
+    }
+
+    #[test]
+    fn synonym_of_setting_is_refused_with_suggestion() {
+        let error = expanded("hand-over = \"file.sock\"\n", &[], &[]).unwrap_err();
+
+        let expected = "hand-over: unknown setting: did you mean \"hot-restart\"?";
+        assert!(error.contains(expected), "{error}");
     }
 
     #[test]

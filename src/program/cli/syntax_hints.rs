@@ -1,10 +1,11 @@
 //! Handles syntax that users know from other tools, by rewriting it or by suggesting the right
-//! command.
+//! command or flag.
 
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::Command;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, Command};
 use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use crate::console::failure::CommandFailure;
@@ -13,8 +14,12 @@ use crate::console::failure::CommandFailure;
 const RULE_SYNONYMS: [(&str, &str); 4] =
     [("ls", "list"), ("rules", "list"), ("rm", "delete"), ("remove", "delete")];
 
+/// Synonyms for flags and settings that are too dissimilar to be taken for typos, as
+/// `(synonym, flag)`. They are only used for suggestions.
+const FLAG_SYNONYMS: [(&str, &str); 1] = [("hand-over", "hot-restart")];
+
 /// Commands that users often guess, each with the hint that they get.
-const COMMAND_HINTS: [(&[&str], &str); 7] = [
+const COMMAND_HINTS: [(&[&str], &str); 8] = [
     (
         &["dashboard", "ui", "web"],
         "open an orchestrator's HTTP port (default http://127.0.0.1:7401/) or a node's peer port \
@@ -36,6 +41,7 @@ const COMMAND_HINTS: [(&[&str], &str); 7] = [
     (&["mute", "unmute", "snooze"], "run `tradewind silence` with add, list or remove"),
     (&["nodes", "node list", "node ls", "node status"], "tradewind status"),
     (&["target", "backends", "upstreams", "endpoints"], "tradewind targets"),
+    (&["cluster", "clusters"], "run `tradewind fleet` with the same arguments"),
 ];
 
 /// Rewrites the command line for the parser, or fails with a hint for a commonly guessed command.
@@ -72,6 +78,26 @@ pub(super) fn rewrite(
         }
     };
     Err(CommandFailure::usage(format!("unknown command `{typed}`")).next(next))
+}
+
+/// Parses the command line. The error for a synonym of a flag suggests that flag.
+pub(super) fn matches(mut root: Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    root.try_get_matches_from_mut(words).map_err(|mut error| {
+        let command = words.get(1).and_then(|name| root.find_subcommand(name));
+        if error.kind() == ErrorKind::UnknownArgument
+            && let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidArg)
+            && let Some(flag) = typed.strip_prefix("--").and_then(|it| flag_meant(it, command?))
+        {
+            error.insert(ContextKind::SuggestedArg, ContextValue::String(format!("--{flag}")));
+        }
+        error
+    })
+}
+
+/// Returns the flag of `command` for which `name` is a synonym. Neither has leading dashes.
+pub(super) fn flag_meant(name: &str, command: &Command) -> Option<&'static str> {
+    let (_, flag) = FLAG_SYNONYMS.into_iter().find(|(synonym, _)| *synonym == name)?;
+    command.get_arguments().any(|it| it.get_long() == Some(flag)).then_some(flag)
 }
 
 /// Recognises a commonly guessed command. Returns the typed words and a hint about what to run
@@ -169,6 +195,7 @@ mod tests {
             ("nodes", "tradewind status"),
             ("node list", "tradewind status"),
             ("backends", "tradewind targets"),
+            ("cluster use staging", "tradewind fleet"),
             ("problems", "tradewind check"),
             ("alerts", "tradewind check"),
             ("mute shop", "run `tradewind silence` with add"),
@@ -180,6 +207,37 @@ mod tests {
         for valid in ["node --id list", "token create", "token new --role writer", "token --out f"]
         {
             assert!(failure(valid).is_none(), "{valid}");
+        }
+    }
+
+    fn parse_error(line: &str) -> String {
+        let words = Vec::from_iter(format!("tradewind {line}").split(' ').map(OsString::from));
+        matches(Arguments::command(), &words).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn synonym_of_flag_is_refused_with_suggestion() {
+        for line in ["node --hand-over a.sock", "node --id a --hand-over=a.sock"] {
+            let error = parse_error(line);
+
+            assert!(error.contains("unexpected argument '--hand-over'"), "{error}");
+            assert!(error.contains("similar argument exists: '--hot-restart'"), "{error}");
+        }
+    }
+
+    #[test]
+    fn flag_of_another_command_is_not_suggested() {
+        let error = parse_error("orchestrator --hand-over a.sock");
+
+        assert!(!error.contains("--hot-restart"), "{error}");
+    }
+
+    #[test]
+    fn commands_that_need_orchestrator_refuse_node_flag() {
+        for command in ["propagation", "rule history", "rule conflicts", "rule watch"] {
+            let error = parse_error(&format!("{command} --node fra1"));
+
+            assert!(error.contains("unexpected argument '--node'"), "{error}");
         }
     }
 }

@@ -83,12 +83,12 @@ fn explicit_orchestrator_takes_precedence_over_saved_login() {
     assert!(anna.ok(&["rule", "list", "--orchestrator", &url]).contains("one"));
     std::fs::remove_dir_all(data).unwrap();
 
-    anna.ok(&["cluster", "add", "other", "--orchestrator", &url]);
+    anna.ok(&["fleet", "add", "other", "--orchestrator", &url]);
     anna.ok(&["fleet", "use", "other"]);
     let said = anna.ok(&["apply", "-f", &file]);
     assert!(said.contains("cluster: other, ") && said.contains("unchanged"), "{said}");
     assert!(!anna.ok(&["rule", "list", "--orchestrator", "127.0.0.1"]).contains("one"));
-    let known = anna.ok(&["cluster", "list", "-o", "json"]);
+    let known = anna.ok(&["fleet", "list", "-o", "json"]);
     let known: Value = serde_json::from_str(&known).unwrap();
     let names: Vec<&Value> = known.as_array().unwrap().iter().map(|one| &one["name"]).collect();
     assert_eq!(names, ["local", "127.0.0.1", "other"]);

@@ -36,12 +36,18 @@ fn unknown_command_suggests_equivalent() {
     for (line, ours) in [
         ("token list", "tradewind tokens"),
         ("rollback demo", "tradewind rule rollback demo"),
+        ("cluster list", "tradewind fleet"),
         ("list", "tradewind rule list"),
         ("delete x", "tradewind rule delete x"),
         ("delete rule x", "tradewind rule delete x"),
     ] {
         assert_has(&typed(line, 2), ours);
     }
+}
+
+#[test]
+fn synonym_of_flag_suggests_flag() {
+    assert_has(&typed("node --check --hand-over a.sock", 2), "'--hot-restart'");
 }
 
 #[test]

@@ -40,8 +40,8 @@ class Fleet:
         until(lambda: answers(f"http://127.0.0.1:{page}/livez"), "orchestrator")
         if requires == "certificate":
             self.run("cp store/operator.token token && tradewind login --name this < token")
-        self.run(f"tradewind cluster add other --orchestrator http://127.0.0.1:{nobody}")
-        self.run("tradewind cluster use other")
+        self.run(f"tradewind fleet add other --orchestrator http://127.0.0.1:{nobody}")
+        self.run("tradewind fleet use other")
         self.tab = stack.enter_context(browser())
         self.tab.call("Security.setIgnoreCertificateErrors", ignore=True)
         self.open(page)

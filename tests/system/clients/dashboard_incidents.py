@@ -144,7 +144,7 @@ def connections(setting):
 def reader(setting):
     with running(setting, "certificate") as fleet:
         tab = fleet.tab
-        token = fleet.run("tradewind cluster use this >&2 && tradewind join-token --id fra1 --region fra").strip()
+        token = fleet.run("tradewind fleet use this >&2 && tradewind join-token --id fra1 --region fra").strip()
         node, _, _ = fleet.start_node(f"tradewind node --data fra1 --join {token}")
         tab.finds(r"the stream: 1")
         kill(node)

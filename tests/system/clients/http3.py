@@ -38,7 +38,7 @@ class Node:
             self.name, folder / "rules.json", self.peer, "--listen", f"127.0.0.1:{self.plain}",
             "--listen-tls", f"127.0.0.1:{self.port}", "--http3",
             "--certificate", self.setting.certificate, "--access-log", self.log,
-            "--hand-over", folder / f"{self.name}.sock")
+            "--hot-restart", folder / f"{self.name}.sock")
         wait_for(self.port)
         return self.setting.processes[-1]
 

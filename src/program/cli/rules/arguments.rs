@@ -8,7 +8,7 @@ use super::differences::{FileArguments, PruneArguments};
 use super::staging::StagingArguments;
 use crate::cli::author::WriteArguments;
 use crate::cli::completion;
-use crate::cli::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
+use crate::cli::connection::{ClientArguments, FleetArguments};
 
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArguments {
@@ -92,7 +92,7 @@ pub(crate) enum RuleCommand {
         #[arg(long, value_name = "TIME", value_parser = super::history::since_ms)]
         since: Option<u64>,
         #[command(flatten)]
-        client: FleetOnlyArguments,
+        client: FleetArguments,
     },
     /// Restore an earlier version of a rule as a new version
     Rollback {
@@ -147,14 +147,14 @@ pub(crate) enum RuleCommand {
     /// List pairs of rules that match the same requests; the older rule takes precedence
     ///
     /// Two sites with the same host both apply, and the older site's settings come first.
-    Conflicts(FleetOnlyArguments),
+    Conflicts(FleetArguments),
     /// Watch for rule changes and print them as they happen
     Watch {
         /// Show only rules with this id prefix
         #[arg(default_value = "", add = completion::rules())]
         prefix: String,
         #[command(flatten)]
-        client: FleetOnlyArguments,
+        client: FleetArguments,
     },
 }
 

@@ -32,15 +32,15 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), CommandFailure> {
     match command {
         RuleCommand::Get(arguments) => get(arguments).await,
         RuleCommand::List { prefix, client } => list_rules(prefix, client).await,
-        RuleCommand::Conflicts(client) => list_conflicts(client.fleet()).await,
-        RuleCommand::Watch { prefix, client } => watch(prefix, client.fleet()).await,
+        RuleCommand::Conflicts(client) => list_conflicts(client).await,
+        RuleCommand::Watch { prefix, client } => watch(prefix, client).await,
         RuleCommand::Delete(arguments) => delete::run(arguments).await,
         RuleCommand::Rename { old, new, note, client } => rename((old, new), note, client).await,
         RuleCommand::History { id: Some(id), since, client } => {
-            history::show(id, *since, client.fleet()).await
+            history::show(id, *since, client).await
         }
         RuleCommand::History { id: None, since, client } => {
-            history::show_commits(*since, client.fleet()).await
+            history::show_commits(*since, client).await
         }
         RuleCommand::Archived { id, client } => recovery::archived(id, client).await,
         RuleCommand::Restore { id, number, note, client } => {

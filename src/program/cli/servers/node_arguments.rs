@@ -91,7 +91,7 @@ pub(crate) struct NodeArguments {
     #[arg(long = "trust", env = "TRADEWIND_TRUST", value_delimiter = ',')]
     pub(crate) trust: Vec<String>,
     /// Enable hot restarts: a new process takes over the running node's listeners through this Unix socket
-    #[arg(long, visible_alias = "hand-over", env = "TRADEWIND_HOT_RESTART", value_name = "PATH")]
+    #[arg(long, env = "TRADEWIND_HOT_RESTART", value_name = "PATH")]
     pub(crate) hot_restart: Option<PathBuf>,
     /// A file with simulated distances between regions; for demonstrations only
     #[arg(long, env = "TRADEWIND_SIMULATE")]

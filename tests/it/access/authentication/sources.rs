@@ -39,7 +39,7 @@ fn valid_credentials_are_accepted_during_hot_restarts() {
                 }
             });
         }
-        let hand_overs = scope.spawn(|| {
+        let hot_restarts = scope.spawn(|| {
             for number in 0..10 {
                 // Half of the new processes have only the stored keys.
                 server.publish(&if number % 2 == 0 { issuer.key_set() } else { String::new() });
@@ -52,7 +52,7 @@ fn valid_credentials_are_accepted_during_hot_restarts() {
                 });
             }
         });
-        let result = hand_overs.join();
+        let result = hot_restarts.join();
         is_over.store(true, SeqCst);
         result.unwrap();
     });
@@ -198,19 +198,19 @@ impl RestartableNode {
         let at = |name: &str| directory.path().join(name);
         write_auth_file(directory.path(), "staff", &format!("anna:{SECRET_HASH}\n"));
         std::fs::write(at("rules.json"), Value::from(rules(keys_url)).to_string()).unwrap();
-        let (ports, socket) = (free_ports(2), at("hand-over").display().to_string());
+        let (ports, socket) = (free_ports(2), at("hot-restart").display().to_string());
         let (traffic, peer) = (ports[0], ports[1]);
-        let flags = ["--hand-over", &socket, "--traffic-threads", "1"];
+        let flags = ["--hot-restart", &socket, "--traffic-threads", "1"];
         let arguments = with_rules("edge", (traffic, peer), &at("data"), &at("rules.json"), &flags);
         RestartableNode { arguments, traffic, peer, directory }
     }
 
-    /// Returns when the node is ready, and can hand over.
+    /// Returns when the node is ready, and accepts a hot restart.
     fn start(&self) -> Process {
         let process = Process::start(&self.arguments);
         eventually(TIMEOUT, "the node is ready", || {
             let is_ready = http(self.peer, "GET", "/readyz", None)?.status == 200;
-            (is_ready && self.directory.path().join("hand-over").exists()).then_some(())
+            (is_ready && self.directory.path().join("hot-restart").exists()).then_some(())
         });
         process
     }

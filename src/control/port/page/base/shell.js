@@ -8,7 +8,7 @@ import { visible } from "./format.js";
 
 /** Commands that connect to no orchestrator, or give `--orchestrator` another meaning. */
 const LOCAL = new RegExp("^tradewind (demo|serve|node|orchestrator(?! recover)|validate|schema|import"
-  + "|keys rotate|password|cluster|login|logout|healthcheck|bench|completion|version)( |$)");
+  + "|keys rotate|password|fleet|login|logout|healthcheck|bench|completion|version)( |$)");
 /** Commands that a node can answer without an orchestrator. */
 const AT_NODE = new RegExp("^tradewind (status|check|top|targets|tap|explain|latency|get|purge"
   + "|rule (get|list|delete)|undrain --region)( |=|$)");
@@ -16,7 +16,7 @@ const AT_NODE = new RegExp("^tradewind (status|check|top|targets|tap|explain|lat
 const WITH_ARGUMENT = new RegExp("^tradewind ((rule|rollout|maintenance|certificate) (?!list)[a-z]+"
   + "|get|rollback|explain|neighbours|propagation|drain|undrain|forget|revoke|token|password)( |$)");
 /** A command that takes only flags. */
-const WITHOUT_ARGUMENT = new RegExp("^tradewind ((rule|maintenance|certificate|cluster) list"
+const WITHOUT_ARGUMENT = new RegExp("^tradewind ((rule|maintenance|certificate|fleet) list"
   + "|orchestrator recover|keys retire|keys|status|check|top|targets|tap|latency|join-token)( |$)");
 /** Flags without a value. */
 const SWITCH = /^--(dry-run|yes|force|all|now|dns|replace|effective|tokens-only)$|=/;
