@@ -20,7 +20,7 @@ pub(crate) async fn latency(
     client: &ClientArguments,
 ) -> Result<(), CommandFailure> {
     let value = node(name, client).await?.get("/v1/latency-info?places=true").await?;
-    let by_rule: BTreeMap<String, Vec<PlaceEntry>> = read(&value["places"]).unwrap_or_default();
+    let by_rule: BTreeMap<String, Vec<PlaceEntry>> = read(&value["places"])?;
 
     output::print(client.fleet.output, &value, || {
         let targets = value["targets"].as_object().into_iter().flatten();
