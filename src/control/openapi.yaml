@@ -1038,7 +1038,7 @@ components:
         complete: { type: boolean }
         byNeighbours: { type: boolean }
         applied: { type: integer }
-        withoutCache: { type: integer }
+        withoutCache: { type: integer, description: "Always 0." }
         waiting: { type: integer }
         absent: { type: integer }
         waitingNodes: { type: array, items: { type: string } }
@@ -1088,7 +1088,7 @@ components:
         peerAddress: { type: string,
           description: "The address that other nodes use. It starts with `http://` even if the port requires TLS." }
         url: { type: [string, "null"],
-          description: "The URL for users and tools. It starts with `https://` in a fleet with certificates, and passes certificate verification unless the node is behind NAT, on an orchestrator's machine, or older than 0.4." }
+          description: "The URL for users and tools. It starts with `https://` in a fleet with certificates, and passes certificate verification unless the node is behind NAT or on an orchestrator's machine." }
         programVersion: { type: string }
         connected: { type: boolean }
         lastSeenMsAgo: { type: [integer, "null"] }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use tradewind_orchestrator::OrchestratorOptions;
 use tradewind_platform::telemetry::logs;
 
-/// The version, followed by the commit if the build knew it: `0.2.0+3f76e102`.
+/// The version, followed by the commit if the build knew it: `1.2.3+3f76e102`.
 pub(crate) const RELEASE: &str = env!("TRADEWIND_RELEASE");
 
 /// Adds to an orchestrator's options what only the root crate can supply: the release, and the

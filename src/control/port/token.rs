@@ -207,7 +207,7 @@ impl PortAuthenticator {
         self.in_use.of_previous_key(&state.keys())
     }
 
-    /// Lists the holders of tokens from earlier releases, which cannot sign rules at nodes.
+    /// Lists the holders of tokens without a signing key, which cannot sign rules at nodes.
     pub fn users_of_old_tokens(&self) -> Vec<String> {
         self.in_use.old()
     }

@@ -1,5 +1,5 @@
 //! Tracks tokens that are in use and should be replaced, because they expire soon, have expired,
-//! come from an earlier release, or were signed by a previous cluster key.
+//! lack a signing key, or were signed by a previous cluster key.
 //!
 //! Only tokens that this process has received since its start are known.
 
@@ -25,7 +25,7 @@ struct InUse {
     ends: Option<WallTime>,
     /// The cluster key that signed the token, unless that is the current key.
     previous_key: Option<PublicKey>,
-    /// Whether the token comes from an earlier release, and cannot sign writes at nodes.
+    /// Whether the token lacks a signing key, and therefore cannot sign writes at nodes.
     is_old: bool,
     at: Instant,
 }
@@ -61,7 +61,7 @@ impl TokensInUse {
         self.holders(|in_use| in_use.previous_key.is_some_and(|key| trusted.contains(&key)))
     }
 
-    /// Lists the holders of tokens from earlier releases, which cannot sign rules at nodes.
+    /// Lists the holders of tokens without a signing key, which cannot sign rules at nodes.
     pub(super) fn old(&self) -> Vec<String> {
         self.holders(|in_use| in_use.is_old)
     }
@@ -84,7 +84,7 @@ impl TokensInUse {
     }
 }
 
-/// The assumed lifetime of tokens from earlier releases, which do not state theirs.
+/// The assumed lifetime of a token that does not state its own.
 const ASSUMED_LIFETIME: Duration = Duration::from_hours(90 * 24);
 const MAX_HOLDERS: usize = 100;
 const DAY: Duration = Duration::from_hours(24);

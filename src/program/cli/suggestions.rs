@@ -1,7 +1,6 @@
 //! Leads the commands that advice suggests to the fleet or node that this command addresses.
 //!
-//! Advice also comes as text from servers of any release, so the destination is added when the text
-//! is printed.
+//! Advice also comes as text from servers, so the destination is added when the text is printed.
 //!
 //! Invariant: a suggested command never falls back to the current fleet of the shell that runs it,
 //! unless this command did so and the user has no other fleet.

@@ -10,8 +10,8 @@ use tradewind_rules::schema::problems::closest;
 
 const PREFIX: &str = "TRADEWIND_";
 
-/// The variables that also have an older name, each with that name.
-const OLDER_NAMES: [(&str, &str); 3] = [
+/// The variables that have a second name, as `(variable, alias)`.
+const ALIASES: [(&str, &str); 3] = [
     ("TRADEWIND_HOT_RESTART", "TRADEWIND_HAND_OVER"),
     ("TRADEWIND_NETWORK", "TRADEWIND_DOCKER_NETWORK"),
     ("TRADEWIND_PORT", "TRADEWIND_PORTS"),
@@ -36,10 +36,10 @@ impl Variables {
         self.0.get(name).cloned()
     }
 
-    /// Makes each flag read its older variable if only that is set, and no ignored variable. The
-    /// help shows both names.
+    /// Makes each flag read the alias of its variable if only that is set, and no ignored variable.
+    /// The help shows both names.
     pub(super) fn bind(&self, command: Command) -> Command {
-        let command = command.mut_args(with_older_name_in_help).mut_args(|argument| {
+        let command = command.mut_args(with_alias_in_help).mut_args(|argument| {
             let Some(name) = argument.get_env().and_then(|name| name.to_str()) else {
                 return argument;
             };
@@ -47,10 +47,9 @@ impl Variables {
                 return argument;
             }
 
-            let older =
-                OLDER_NAMES.iter().find(|(own, it)| *own == name && self.0.contains_key(*it));
-            match older {
-                Some((_, older)) => argument.env(*older),
+            let alias = ALIASES.iter().find(|(own, it)| *own == name && self.0.contains_key(*it));
+            match alias {
+                Some((_, alias)) => argument.env(*alias),
                 // Keep the name for the help, unless clap has found a value that is ignored.
                 None if std::env::var_os(name).is_none() => argument,
                 None => argument.env(None::<&'static str>),
@@ -63,7 +62,7 @@ impl Variables {
     /// passed through `bind`.
     pub(super) fn warnings(&self, root: &Command) -> Vec<String> {
         let mut known = BTreeSet::from(READ_DIRECTLY);
-        known.extend(OLDER_NAMES.map(|(_, older)| older));
+        known.extend(ALIASES.map(|(_, alias)| alias));
         add_names(root, &mut known);
         let settings: Vec<&str> = known.iter().filter_map(|it| it.strip_prefix(PREFIX)).collect();
 
@@ -76,19 +75,19 @@ impl Variables {
                 .push(format!("ignoring the unknown variable {name}{}", hint.unwrap_or_default()));
         }
 
-        for (name, older) in OLDER_NAMES {
-            if self.0.get(name).zip(self.0.get(older)).is_some_and(|(own, other)| own != other) {
-                warnings.push(format!("ignoring {older} because {name} is set too"));
+        for (name, alias) in ALIASES {
+            if self.0.get(name).zip(self.0.get(alias)).is_some_and(|(own, other)| own != other) {
+                warnings.push(format!("ignoring {alias} because {name} is set too"));
             }
         }
         warnings
     }
 }
 
-fn with_older_name_in_help(argument: Arg) -> Arg {
-    let names = OLDER_NAMES.iter().find(|(own, _)| argument.get_env().is_some_and(|it| it == *own));
-    let Some(((_, older), help)) = names.zip(argument.get_help()) else { return argument };
-    let help = format!("{help} [env alias: {older}]");
+fn with_alias_in_help(argument: Arg) -> Arg {
+    let names = ALIASES.iter().find(|(own, _)| argument.get_env().is_some_and(|it| it == *own));
+    let Some(((_, alias), help)) = names.zip(argument.get_help()) else { return argument };
+    let help = format!("{help} [env alias: {alias}]");
     argument.help(help)
 }
 
@@ -153,13 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn older_variable_applies_unless_current_one_is_set() {
+    fn alias_applies_unless_variable_is_set() {
         let current = "TRADEWIND_HOT_RESTART";
-        let older = "TRADEWIND_HAND_OVER";
+        let alias = "TRADEWIND_HAND_OVER";
         for (all, expected) in [
-            (&[(older, "a")][..], older),
-            (&[(older, "a"), (current, "")], older),
-            (&[(older, "a"), (current, "b")], current),
+            (&[(alias, "a")][..], alias),
+            (&[(alias, "a"), (current, "")], alias),
+            (&[(alias, "a"), (current, "b")], current),
         ] {
             let root = variables(all).bind(Arguments::command());
 
@@ -170,20 +169,20 @@ mod tests {
     }
 
     #[test]
-    fn help_shows_older_variables() {
+    fn help_shows_aliases_of_variables() {
         let mut root = variables(&[]).bind(Arguments::command());
         let node = root.find_subcommand_mut("node").unwrap().render_long_help();
         let sync = root.find_subcommand_mut("sync").unwrap();
         let docker = sync.find_subcommand_mut("docker").unwrap().render_long_help();
 
         let help = format!("{node}{docker}");
-        for (_, older) in OLDER_NAMES {
-            assert!(help.contains(older), "{older}");
+        for (_, alias) in ALIASES {
+            assert!(help.contains(alias), "{alias}");
         }
     }
 
     #[test]
-    fn overruled_older_variable_is_reported() {
+    fn overruled_alias_is_reported() {
         let said = warnings(&[("TRADEWIND_PORT", "a=:1"), ("TRADEWIND_PORTS", "b=:2")]);
 
         assert_eq!(said, ["ignoring TRADEWIND_PORTS because TRADEWIND_PORT is set too"]);

@@ -44,15 +44,15 @@ impl Clusters {
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Ok(Clusters::of_earlier_release(&directory.join(LEGACY_TOKEN_FILE)));
+                return Ok(Clusters::of_token_file(&directory.join(TOKEN_FILE)));
             }
             Err(error) => return Err(unusable(&path, "read", &error)),
         };
         toml::from_str(&text).map_err(|error| unusable(&path, "read", &error))
     }
 
-    /// Imports the login of an earlier release, which stored a single token at `path`.
-    fn of_earlier_release(path: &Path) -> Clusters {
+    /// Imports a login that is stored as a single token at `path`.
+    fn of_token_file(path: &Path) -> Clusters {
         let mut clusters = Clusters::default();
         let token = std::fs::read_to_string(path).unwrap_or_default();
         if let Some(grant) = Grant::parse(&token) {
@@ -72,9 +72,9 @@ impl Clusters {
             .and_then(|()| private_file::replace(&path, text.as_bytes()))
             .map_err(|error| unusable(&path, "write", &error))?;
 
-        // The token file of an earlier release is obsolete: its token is now in the new file, or
-        // the user has logged out.
-        let _ = std::fs::remove_file(directory.join(LEGACY_TOKEN_FILE));
+        // The token file is obsolete: its token is now in `clusters.toml`, or the user has logged
+        // out.
+        let _ = std::fs::remove_file(directory.join(TOKEN_FILE));
         Ok(path)
     }
 
@@ -146,5 +146,5 @@ pub(super) fn variable(name: &str) -> Option<PathBuf> {
 }
 
 const FILE: &str = "clusters.toml";
-/// The file in which earlier releases kept the token of a login.
-const LEGACY_TOKEN_FILE: &str = "token";
+/// A file with the token of a single login. It is only read if there is no `clusters.toml`.
+const TOKEN_FILE: &str = "token";

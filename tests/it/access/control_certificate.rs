@@ -71,7 +71,7 @@ fn node_certificate_includes_advertised_address_only_if_verified() {
     assert!(!verifies(ports[1], "127.0.0.9", &ca) && !verifies(ports[1], "127.0.0.1", &ca));
     node.terminate();
 
-    // The same happens to a certificate of an earlier release.
+    // The same happens to a stored certificate that lacks the address.
     let _node = start("127.0.0.1");
     eventually(DEADLINE, "it is renewed", || verifies(ports[1], "127.0.0.1", &ca).then_some(()));
 }

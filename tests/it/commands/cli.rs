@@ -395,7 +395,7 @@ fn diff_supports_json_output() {
 #[test]
 fn stricter_validation_only_warns_for_unchanged_rule() {
     let api = "id: api\ndata: { match: { any: [{ path: { prefix: '/api/*' } }] }, respond: { body: one } }\n";
-    // A rules file keeps what an earlier release has accepted.
+    // A rules file stays valid if it only fails newer checks.
     let node = RulesNode::serving("solo", api, DEADLINE);
     let file = tempfile::NamedTempFile::new().unwrap();
     let url = format!("http://{}", node.peer);

@@ -105,7 +105,7 @@ fn read(path: &Path) -> String {
 }
 
 #[test]
-fn legacy_login_file_is_still_accepted() {
+fn login_in_token_file_is_accepted() {
     let (own, anna) = (Cluster::start(), CliUser::new());
     let token = own.ok(&["token", "anna"]);
     let directory = anna.0.path().join(".config/tradewind");

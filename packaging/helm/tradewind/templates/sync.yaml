@@ -22,7 +22,6 @@ spec:
         - {{ include "tradewind.container" $part | nindent 10 | trim }}
             - name: POD_TEMPLATE_HASH
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['pod-template-hash']" } }
-            # An image of an earlier release ignores this variable, but would refuse the flag.
             - name: TRADEWIND_AFTER_PODS
               value: {{ .Release.Namespace }}/{{ range $label, $value := include "tradewind.selector" $part | fromYaml }}{{ $label }}={{ $value }},{{ end }}pod-template-hash!=$(POD_TEMPLATE_HASH)
           args:

@@ -30,8 +30,8 @@ words! {
     /// How nodes prove to each other that they have the cluster's token.
     #[derive(Default)]
     pub enum PeerAuth {
-        /// Sends only signatures, but also accepts a digest with the token, as from `curl` or an
-        /// older node. It applies without `--peer-auth`, and is not a value of that flag.
+        /// Sends only signatures, but also accepts a digest with the token, as from `curl`. It
+        /// applies without `--peer-auth`, and is not a value of that flag.
         #[default]
         SignedOutbound = "signed-outbound",
         /// Uses signatures, but sends the token itself to peers that do not accept them. An

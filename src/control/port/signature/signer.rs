@@ -78,8 +78,7 @@ impl Signer {
 
         let peers = self.peers.locked();
         match peers.get(&peer) {
-            // Probe a peer again from time to time, because it may have been upgraded to
-            // signatures.
+            // Probe a peer again from time to time, because it may accept signatures by now.
             Some((PeerCredentials::Token | PeerCredentials::Nothing, since))
                 if since.elapsed() > RECHECK_INTERVAL =>
             {
@@ -184,7 +183,7 @@ impl Signer {
             tracing::warn!(
                 %peer,
                 "sending the cluster token because the peer does not accept signed requests; \
-                 upgrade the peer or set its --peer-advertise"
+                 set the peer's --peer-advertise"
             );
         }
 

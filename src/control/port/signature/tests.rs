@@ -102,7 +102,7 @@ fn only_compatible_mode_sends_bearer_token() {
     let get = (&Method::GET, peer(), "/");
     compatible.apply(&PeerCredentials::Token, get, &Bytes::new(), &mut headers);
     assert_eq!(headers["authorization"], "Bearer 0123456789abcdef");
-    // The peer was upgraded.
+    // The peer now accepts signatures.
     let verifier = SignatureVerifier::new(TOKEN);
     assert!(compatible.learn(peer(), &PeerCredentials::Token, refused, &challenge(&verifier)));
     assert!(matches!(compatible.credentials(peer()), PeerCredentials::Signature(_)));

@@ -1,8 +1,8 @@
 //! The outline of the fleet document: its changes and its list of nodes. A node keeps the outline
 //! even while no client reads the document, and shows it after losing its orchestrator.
 //!
-//! Nodes request the outline through the metadata of `GetFleet`. Orchestrators up to 0.4.0 ignore
-//! that metadata and send the whole document, which also parses as an outline.
+//! Nodes request the outline through the metadata of `GetFleet`. The whole document also parses as
+//! an outline, so a node that fetches it needs no second request.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ pub(super) fn traffic_tone(document: &FleetDocument) -> &'static str {
     }
 }
 
-/// Adds `refusedShare` to stats that have a `failedShare`, unless only older nodes have reported.
+/// Adds `refusedShare` to stats that have a `failedShare`, if refusals were reported.
 pub(super) fn add_share(stats: &mut Figures, counts: Option<&RefusedShare>) {
     let share = counts.and_then(|counts| counts.share());
     if stats.failed_share.is_some() {
@@ -71,7 +71,7 @@ pub(super) fn reasons(sums: &RefusalSums, seconds: f64) -> Vec<Refusal> {
     listed.collect()
 }
 
-/// Adds `refusedShare` and `byStatus` to the history, unless only older nodes have reported.
+/// Adds `refusedShare` and `byStatus` to the history, if refusals were reported.
 pub(super) fn add_history(history: &mut History, hour: &[Option<&RefusalStep>]) {
     if hour.iter().all(Option::is_none) {
         return;

@@ -171,7 +171,7 @@ async fn apply_at(
     };
     let expected = other_writers::check(rules, &held)?;
 
-    // Build the request. Nodes of every release treat the current `version` as a precondition.
+    // Build the request. Nodes treat the current `version` as a precondition.
     let mut body = Map::new();
     for rule in rules {
         let mut entry = rule_data_to_json(&rule.data)

@@ -1,7 +1,7 @@
 //! Keeps a write from conflicting silently with another writer: with `sync`, which would undo it,
 //! or with a user who has changed the rule since `get` made a copy.
 //!
-//! Only commands check the prefixes of `sync`, so that every release of `sync` can still write.
+//! Only commands check the prefixes of `sync`. Servers do not, so that `sync` itself can write.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -161,8 +161,8 @@ pub(super) async fn read_for_write(
     Ok(ParsedFiles { folders, ..parsed })
 }
 
-/// Parses the rules of a file that a server has read. At its start, a file that an earlier release
-/// accepted stays valid, so that an upgrade cannot stop the server.
+/// Parses the rules of a file that a server has read. At its start, a file that only fails newer
+/// checks stays valid, so that an upgrade cannot stop the server.
 pub(crate) fn read_content(
     path: &Path,
     content: std::io::Result<Vec<u8>>,

@@ -202,8 +202,7 @@ pub(super) async fn serve(
             () = stop => service::notify("STOPPING=1"),
             () = leaving.cancelled() => {
                 // A new process has taken over. Extend systemd's timeout to cover the drain,
-                // because with the unit file of an earlier release, a reload waits for this process
-                // to exit.
+                // because a unit's `ExecReload` may wait for this process to exit.
                 let time = pace.hand_over.saturating_mul(2);
                 service::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
             }

@@ -41,7 +41,7 @@ pub(crate) struct PageArguments {
     /// Disable node traffic summaries, for a baseline without telemetry
     #[arg(long)]
     no_summaries: bool,
-    /// The orchestrator binary, such as an earlier release [default: this binary]
+    /// The orchestrator binary, such as another build to compare [default: this binary]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }

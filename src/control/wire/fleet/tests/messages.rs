@@ -13,7 +13,7 @@ fn fleet(nodes: usize, region: &str, alarm: &str) -> Followers {
         let node = Hello {
             region: region.to_owned(),
             traffic_addresses: vec!["10.20.30.40:8080".to_owned()],
-            program_version: "0.2.0".to_owned(),
+            program_version: "1.2.3".to_owned(),
             ..hello(&format!("node-{number:05}"))
         };
         let name = node.node.clone();

@@ -100,7 +100,7 @@ fn selected(
         state: if number == 700 { "gone" } else { "live" }.to_owned(),
         needs_attention: number == 700,
         revision: Some(9),
-        program_version: "0.1.0".to_owned(),
+        program_version: "1.2.3".to_owned(),
         last_message_at: Some(1_800_000_000_000),
         ..NodeEntry::default()
     };
