@@ -5,7 +5,7 @@
 //! instrumented, its processes write their counts to the folder `COUNTS`.
 //!
 //! The compiler optimises for size whatever does not run here, so a new feature of the request
-//! path needs a part in the mix. This program is not installed or shipped.
+//! path needs a workload in the mix. This program is not installed or shipped.
 
 mod client;
 mod content;
@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use crate::client::{Connection, Ports};
 use crate::fleet::Fleet;
-use crate::mix::{PARTS, Part};
+use crate::mix::{WORKLOADS, Workload};
 use crate::origin::Origins;
 use crate::tls::Identity;
 
@@ -31,8 +31,8 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The connections that are open at the same time.
 const MAX_CLIENTS: usize = 24;
-/// Ends a part that hangs. A part normally takes a few seconds.
-const PART_TIMEOUT: Duration = Duration::from_secs(300);
+/// Ends a workload that hangs. A workload normally takes a few seconds.
+const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> ExitCode {
@@ -59,23 +59,25 @@ async fn train(mut fleet: Fleet) -> Result<(), AnyError> {
     let identity = Arc::new(Identity::new()?);
     let origins = Origins::start(&identity).await?;
     let nodes = fleet.start(&identity, &origins).await?;
-    for part in PARTS {
+    for workload in WORKLOADS {
         let began = Instant::now();
         for ports in &nodes {
-            let sent = tokio::time::timeout(PART_TIMEOUT, send_part(part, *ports, &identity)).await;
+            let sent =
+                tokio::time::timeout(WORKLOAD_TIMEOUT, send_workload(workload, *ports, &identity))
+                    .await;
             let sent = sent.unwrap_or_else(|elapsed| Err(elapsed.into()));
-            sent.map_err(|error| format!("{}: {error}", part.name))?;
+            sent.map_err(|error| format!("{}: {error}", workload.name))?;
         }
-        let requests = nodes.len() * part.connections * part.requests;
-        println!("{requests:>6} in {:>4.1} s: {}", began.elapsed().as_secs_f64(), part.name);
+        let requests = nodes.len() * workload.connections * workload.requests;
+        println!("{requests:>6} in {:>4.1} s: {}", began.elapsed().as_secs_f64(), workload.name);
     }
     fleet.operate(&origins).await?;
     fleet.stop().await
 }
 
-/// Each client opens its share of the part's connections, one after the other.
-async fn send_part(
-    part: &'static Part,
+/// Each client opens its share of the workload's connections, one after the other.
+async fn send_workload(
+    workload: &'static Workload,
     ports: Ports,
     identity: &Arc<Identity>,
 ) -> Result<(), AnyError> {
@@ -83,10 +85,11 @@ async fn send_part(
     for first in 0..MAX_CLIENTS {
         let identity = identity.clone();
         clients.spawn(async move {
-            for number in (first..part.connections).step_by(MAX_CLIENTS) {
+            for number in (first..workload.connections).step_by(MAX_CLIENTS) {
                 let connection =
-                    Connection::open(part.protocol, part.host, ports, &identity, number).await?;
-                send_requests(part, connection, number * part.requests).await?;
+                    Connection::open(workload.protocol, workload.host, ports, &identity, number)
+                        .await?;
+                send_requests(workload, connection, number * workload.requests).await?;
             }
             Ok(())
         });
@@ -96,7 +99,7 @@ async fn send_part(
 
 /// Sends the requests of one connection, several at a time if the protocol has streams.
 async fn send_requests(
-    part: &'static Part,
+    workload: &'static Workload,
     connection: Connection,
     first: usize,
 ) -> Result<(), AnyError> {
@@ -105,9 +108,9 @@ async fn send_requests(
     let mut streams = JoinSet::new();
     for (offset, mut sender) in senders.into_iter().enumerate() {
         streams.spawn(async move {
-            for number in (first + offset..first + part.requests).step_by(count) {
-                let call = (part.call)(number);
-                let sent = sender.send(part.host, &call).await;
+            for number in (first + offset..first + workload.requests).step_by(count) {
+                let call = (workload.call)(number);
+                let sent = sender.send(workload.host, &call).await;
                 sent.map_err(|error| format!("{} {}: {error}", call.method, call.path))?;
             }
             Ok(())

@@ -1,8 +1,8 @@
 //! What the training sends to each node, and the responses that it expects.
 //!
-//! The parts are counts of requests, so that slow and fast machines produce the same profile. The
-//! compiler goes by how often each branch runs. Small proxied requests are therefore the majority,
-//! and compression, which runs its loops for every byte, gets only a few megabytes.
+//! The workloads are counts of requests, so that slow and fast machines produce the same profile.
+//! The compiler goes by how often each branch runs. Small proxied requests are therefore the
+//! majority, and compression, which runs its loops for every byte, gets only a few megabytes.
 
 use crate::client::Protocol::{self, Http1, Http1Tls, Http2, Http3};
 use crate::content::MAX_SIZE;
@@ -46,47 +46,47 @@ const BROWSER: Headers = &[
 const CODINGS: [&str; 4] =
     ["gzip, deflate, br, zstd", "gzip, deflate, br", "gzip, deflate, br, zstd", "gzip"];
 
-pub(crate) const PARTS: &[Part] = &[
-    part("HTTP/1.1", Http1, OTHER, small).times(24, 350),
-    part("HTTP/1.1, a rule for the host", Http1, APP, small).times(24, 250),
-    part("HTTP/1.1, one client", Http1, APP, small).times(1, 1_000),
-    part("HTTP/1.1, a browser", Http1, APP, page).times(12, 100),
-    part("HTTP/1.1 with TLS", Http1Tls, APP, small).times(12, 200),
-    part("HTTP/2", Http2, APP, small).times(8, 300),
-    part("HTTP/3", Http3, APP, small).times(6, 200),
-    part("new connections", Http1, OTHER, last).times(1_500, 1),
-    part("new connections with TLS", Http1Tls, APP, last).times(200, 1),
-    part("new connections of HTTP/2", Http2, SITE, site).times(80, 2),
-    part("new connections of HTTP/3", Http3, SITE, site).times(40, 2),
-    part("large responses", Http1, OTHER, large).times(8, 100),
-    part("large responses with TLS", Http1Tls, APP, large).times(4, 40),
-    part("large responses of HTTP/2", Http2, APP, large).times(4, 40),
-    part("large responses of HTTP/3", Http3, APP, large).times(2, 20),
-    part("uploads", Http1, APP, upload).times(8, 80),
-    part("uploads with TLS", Http1Tls, APP, upload).times(4, 40),
-    part("uploads of HTTP/2", Http2, APP, upload).times(4, 40),
-    part("uploads of HTTP/3", Http3, APP, upload).times(2, 20),
-    part("a site over HTTP/1.1", Http1Tls, SITE, site).times(6, 100),
-    part("a site over HTTP/2", Http2, SITE, site).times(8, 250),
-    part("a site over HTTP/3", Http3, SITE, site).times(4, 80),
-    part("several rules and targets", Http1, API, api).times(12, 150),
-    part("several rules and targets, HTTP/2", Http2, API, api).times(4, 150),
-    part("gRPC", Http2, API, grpc).times(4, 200),
-    part("WebSockets", Http1, APP, websocket).times(16, 1),
-    part("WebSockets with TLS", Http1Tls, APP, websocket).times(8, 1),
-    part("cache misses", Http1, STATIC, cache_miss).times(8, 60),
-    part("cache hits", Http1, STATIC, cache_hit).times(12, 200),
-    part("cache misses of HTTP/2", Http2, STATIC, cache_miss).times(4, 50),
-    part("cache hits of HTTP/2", Http2, STATIC, cache_hit).times(4, 150),
-    part("cache revalidation", Http1, STATIC, revalidation).times(4, 50),
+pub(crate) const WORKLOADS: &[Workload] = &[
+    workload("HTTP/1.1", Http1, OTHER, small).times(24, 350),
+    workload("HTTP/1.1, a rule for the host", Http1, APP, small).times(24, 250),
+    workload("HTTP/1.1, one client", Http1, APP, small).times(1, 1_000),
+    workload("HTTP/1.1, a browser", Http1, APP, page).times(12, 100),
+    workload("HTTP/1.1 with TLS", Http1Tls, APP, small).times(12, 200),
+    workload("HTTP/2", Http2, APP, small).times(8, 300),
+    workload("HTTP/3", Http3, APP, small).times(6, 200),
+    workload("new connections", Http1, OTHER, last).times(1_500, 1),
+    workload("new connections with TLS", Http1Tls, APP, last).times(200, 1),
+    workload("new connections of HTTP/2", Http2, SITE, site).times(80, 2),
+    workload("new connections of HTTP/3", Http3, SITE, site).times(40, 2),
+    workload("large responses", Http1, OTHER, large).times(8, 100),
+    workload("large responses with TLS", Http1Tls, APP, large).times(4, 40),
+    workload("large responses of HTTP/2", Http2, APP, large).times(4, 40),
+    workload("large responses of HTTP/3", Http3, APP, large).times(2, 20),
+    workload("uploads", Http1, APP, upload).times(8, 80),
+    workload("uploads with TLS", Http1Tls, APP, upload).times(4, 40),
+    workload("uploads of HTTP/2", Http2, APP, upload).times(4, 40),
+    workload("uploads of HTTP/3", Http3, APP, upload).times(2, 20),
+    workload("a site over HTTP/1.1", Http1Tls, SITE, site).times(6, 100),
+    workload("a site over HTTP/2", Http2, SITE, site).times(8, 250),
+    workload("a site over HTTP/3", Http3, SITE, site).times(4, 80),
+    workload("several rules and targets", Http1, API, api).times(12, 150),
+    workload("several rules and targets, HTTP/2", Http2, API, api).times(4, 150),
+    workload("gRPC", Http2, API, grpc).times(4, 200),
+    workload("WebSockets", Http1, APP, websocket).times(16, 1),
+    workload("WebSockets with TLS", Http1Tls, APP, websocket).times(8, 1),
+    workload("cache misses", Http1, STATIC, cache_miss).times(8, 60),
+    workload("cache hits", Http1, STATIC, cache_hit).times(12, 200),
+    workload("cache misses of HTTP/2", Http2, STATIC, cache_miss).times(4, 50),
+    workload("cache hits of HTTP/2", Http2, STATIC, cache_hit).times(4, 150),
+    workload("cache revalidation", Http1, STATIC, revalidation).times(4, 50),
 ];
 
 /// Connections of one protocol to one host.
-pub(crate) struct Part {
+pub(crate) struct Workload {
     pub(crate) name: &'static str,
     pub(crate) protocol: Protocol,
     pub(crate) host: &'static str,
-    /// The request with this number, counted over all connections of the part.
+    /// The request with this number, counted over all connections of the workload.
     pub(crate) call: fn(usize) -> Call,
     pub(crate) connections: usize,
     /// On each connection.
@@ -112,9 +112,9 @@ pub(crate) enum Upload {
     Streamed(usize),
 }
 
-impl Part {
-    const fn times(self, connections: usize, requests: usize) -> Part {
-        Part { connections, requests, ..self }
+impl Workload {
+    const fn times(self, connections: usize, requests: usize) -> Workload {
+        Workload { connections, requests, ..self }
     }
 }
 
@@ -155,13 +155,13 @@ impl Call {
     }
 }
 
-const fn part(
+const fn workload(
     name: &'static str,
     protocol: Protocol,
     host: &'static str,
     call: fn(usize) -> Call,
-) -> Part {
-    Part { name, protocol, host, call, connections: 1, requests: 1 }
+) -> Workload {
+    Workload { name, protocol, host, call, connections: 1, requests: 1 }
 }
 
 /// A size in the range, which differs from one request to the next.

@@ -29,7 +29,7 @@ pub(crate) struct Http {
     token: Bearer,
 }
 
-pub(crate) struct HttpAnswer {
+pub(crate) struct HttpResponse {
     pub(crate) status: StatusCode,
     pub(crate) body: Bytes,
 }
@@ -57,7 +57,7 @@ impl Http {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<HttpAnswer, CommandFailure> {
+    ) -> Result<HttpResponse, CommandFailure> {
         self.exchange(method, path, body, Vec::new()).await
     }
 
@@ -67,11 +67,11 @@ impl Http {
         path: &str,
         body: Option<&Value>,
         headers: Vec<(HeaderName, String)>,
-    ) -> Result<HttpAnswer, CommandFailure> {
+    ) -> Result<HttpResponse, CommandFailure> {
         let request = self.request(method, path, body, headers)?;
         let response = self.client.fetch(request, MAX_RESPONSE_BYTES).await;
         let response = response.map_err(|error| self.unreachable(&error))?;
-        Ok(HttpAnswer { status: response.status(), body: response.into_body() })
+        Ok(HttpResponse { status: response.status(), body: response.into_body() })
     }
 
     /// Calls `handle` with the JSON data of each server-sent event, until the stream ends.

@@ -116,7 +116,7 @@ fn nodes_keep_serving_across_repeated_key_rotations() {
 fn restarted_node_accepts_old_key_until_retired() {
     let mut cluster = Cluster::start();
     let mut node = Node::join(&cluster, "a");
-    let former = cluster.ok(&["token", "anna", "--role", "writer"]);
+    let previous = cluster.ok(&["token", "anna", "--role", "writer"]);
     cluster.stop_orchestrator();
     let key = rotate(&cluster);
     cluster.start_orchestrator();
@@ -129,7 +129,7 @@ fn restarted_node_accepts_old_key_until_retired() {
     node.restart();
     node.serves("rule-1");
     let rule = respond_rule("by-hand");
-    assert_eq!(node.status(&former, "POST", "/v1/configuration/by-hand", Some(&rule)) / 100, 2);
+    assert_eq!(node.status(&previous, "POST", "/v1/configuration/by-hand", Some(&rule)) / 100, 2);
     node.restart();
     node.serves("by-hand");
 
@@ -138,8 +138,8 @@ fn restarted_node_accepts_old_key_until_retired() {
         cluster.ok(&["rule", "list"]).contains("by-hand").then_some(())
     });
     let is_reported = || cluster.ok(&["status"]).contains("the credentials of writer anna");
-    cluster.ok(&["rule", "list", "--token-file", &cluster.file("former.token", &former)]);
-    eventually(WAIT, "the former token is reported", || is_reported().then_some(()));
+    cluster.ok(&["rule", "list", "--token-file", &cluster.file("previous.token", &previous)]);
+    eventually(WAIT, "the previous token is reported", || is_reported().then_some(()));
     cluster.ok(&["keys", "retire", "--yes"]);
     eventually(WAIT, "the notice ends", || (!is_reported()).then_some(()));
     write(&cluster, "rule-2");
@@ -147,7 +147,7 @@ fn restarted_node_accepts_old_key_until_retired() {
     cluster.stop_orchestrator();
     node.restart();
     node.serves("rule-2");
-    assert_eq!(node.status(&former, "GET", "/v1/status", None), 401);
+    assert_eq!(node.status(&previous, "GET", "/v1/status", None), 401);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn restarted_orchestrator_rejects_certificate_from_retired_key() {
     write(&cluster, "rule-0");
     node.serves("rule-0");
     node.stop();
-    let former = node.cluster_key();
+    let previous = node.cluster_key();
     cluster.stop_orchestrator();
     rotate(&cluster);
     cluster.start_orchestrator();
@@ -169,6 +169,6 @@ fn restarted_orchestrator_rejects_certificate_from_retired_key() {
     node.restart();
     let log = || node.process.as_ref().unwrap().log();
     eventually(WAIT, "the node is told why", || log().contains("retired its").then_some(()));
-    assert!(!cluster.live("a") && node.cluster_key() == former);
+    assert!(!cluster.live("a") && node.cluster_key() == previous);
     assert_eq!(http(node.traffic, "GET", "/rule-1", None).unwrap().status, 404);
 }

@@ -38,7 +38,7 @@ fn companion(kind: &str) -> Option<(String, String)> {
 }
 
 /// The series of two orchestrators, of which so many have this problem.
-fn fleet(witnesses: usize, kind: &str, severity: &str, is_silenced: bool) -> Vec<(String, String)> {
+fn fleet(reporters: usize, kind: &str, severity: &str, is_silenced: bool) -> Vec<(String, String)> {
     let mut series = Vec::new();
     for number in 0..2 {
         let instance = format!("instance=\"o{number}\",job=\"tradewind-orchestrator\"");
@@ -46,7 +46,7 @@ fn fleet(witnesses: usize, kind: &str, severity: &str, is_silenced: bool) -> Vec
             format!("tradewind_problems{{{instance},severity=\"error\"}}"),
             "0x30".to_owned(),
         ));
-        if number < witnesses {
+        if number < reporters {
             let state = format!("severity=\"{severity}\",silenced=\"{is_silenced}\"");
             let labels = format!("{instance},kind=\"{kind}\",subject=\"a\",rule=\"a\",{state}");
             series.push((

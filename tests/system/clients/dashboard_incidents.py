@@ -45,10 +45,10 @@ def start_application(fleet):
 
 def visit(port, host, path, rate, ended):
     """From many addresses, because the faults of a single client are only a warning."""
-    visitor = 0
+    client_number = 0
     while not ended.wait(1 / rate):
-        visitor += 1
-        source = (f"127.{visitor % 200}.0.9", 0)
+        client_number += 1
+        source = (f"127.{client_number % 200}.0.9", 0)
         with (
             contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, 5, source)) as connection,
             contextlib.suppress(OSError, http.client.HTTPException),

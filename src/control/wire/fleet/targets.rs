@@ -94,12 +94,12 @@ fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
         )
     });
 
-    let troubled = troubled_rules(traffic, rules, now);
+    let failing_rules = troubled_rules(traffic, rules, now);
     let faults = faults(overview, traffic, rules, now).into_iter().map(|(address, mut fault)| {
         // Name the rule if a shared target is ejected for just one. Each rule has its own health
         // checks, so the target may be fine for the others.
         if let Some(target) = overview.targets.get(address)
-            && let [rule] = Vec::from_iter(troubled.get(address).into_iter().flatten())[..]
+            && let [rule] = Vec::from_iter(failing_rules.get(address).into_iter().flatten())[..]
             && target.rules > 1
             && matches!(target.state, TargetState::Ejected { .. })
         {
@@ -186,17 +186,17 @@ fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<
     }
 
     let is_detailed = facts.selection.is_detailed();
-    let mut all_troubled = troubled_rules(facts.traffic, facts.rules, facts.now);
+    let mut failing_by_target = troubled_rules(facts.traffic, facts.rules, facts.now);
     for (address, entry) in listed {
         let mut rules = Vec::from_iter(&users[address]);
-        let troubled = all_troubled.remove(*address).unwrap_or_default();
-        rules.sort_by_key(|(id, attempts)| Reverse((troubled.contains(**id), **attempts)));
+        let failing_rules = failing_by_target.remove(*address).unwrap_or_default();
+        rules.sort_by_key(|(id, attempts)| Reverse((failing_rules.contains(**id), **attempts)));
         rules.truncate(if is_detailed { USERS_IN_DETAIL } else { USERS_IN_LIST });
 
         let user = |(id, attempts): (&&RuleId, &u64)| TargetUser {
             rule: id.to_string(),
             requests_per_second: rate(*attempts, seconds),
-            failing: troubled.contains(*id).then_some(true),
+            failing: failing_rules.contains(*id).then_some(true),
         };
         entry.used_by = Some(rules.into_iter().map(user).collect());
         entry.estimates_ms = is_detailed.then(|| estimates(&entry.url, facts));

@@ -15,7 +15,7 @@ use crate::console::client::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 
 /// The id, the data and, if known, the creation time of an existing rule.
-pub(super) type Held<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);
+pub(super) type ExistingRule<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);
 
 /// Asks the orchestrator which of the written rules never match, and warns about them.
 ///
@@ -56,7 +56,7 @@ pub(super) async fn check_after(
 
 /// Warns about rules that would never match after the write, by comparing them with each other and
 /// with the existing rules.
-pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = Held<'a>>) {
+pub(super) fn warn_before<'a>(rules: &[ParsedRule], held: impl Iterator<Item = ExistingRule<'a>>) {
     let mut created = BTreeMap::new();
     let mut shadowing = Shadowing::default();
     for (id, data, at) in held {

@@ -64,13 +64,13 @@ function together(targets, share, width, isRoomy) {
     .map(([word, style]) => ({ ...style, all: targets.states[word], length: Math.max(targets.states[word], total / 12) }));
   const scale = width / sumOf(parts, (part) => part.length);
   const size = plural(total, "target");
-  const trouble = worst && `${count(worst.targets)}${isRoomy ? ` of ${size}` : ""} ${worst.text}`;
+  const unhealthy = worst && `${count(worst.targets)}${isRoomy ? ` of ${size}` : ""} ${worst.text}`;
   return svg("a", { class: "together", href: regionTargetsUrl(targets.region) },
     svg("title", {}, `Targets in ${regionName(targets.region)}: `
       + `${parts.map((part) => `${count(part.all)} ${part.text}`).join(", ")}; ${percent(share)} of the requests`),
     svg("rect", { class: "clear", width, height: BAR_HEIGHT }),
     parts.map((part, at) => svg("rect", { class: `glyph ${part.tone}`, height: BAR, width: part.length * scale,
       x: sumOf(parts.slice(0, at), (it) => it.length) * scale })),
-    svg("text", { class: worst?.tone ?? "off", x: width / 2, y: BAR + 14 }, trouble || size),
+    svg("text", { class: worst?.tone ?? "off", x: width / 2, y: BAR + 14 }, unhealthy || size),
     isRoomy && svg("text", { class: "off", x: width / 2, y: BAR + 30 }, `${percent(share)} of the requests`));
 }

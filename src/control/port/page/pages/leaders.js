@@ -15,16 +15,16 @@ export function leadingRules(fleet) {
     .map((rule) => ({ ...rule, slow: problemOf(rule, ["rule_slow"], fleet) }))
     .sort((one, other) => !one.slow - !other.slow || other.requestsPerSecond - one.requestsPerSecond);
   const rows = byLosses(busy, fleet);
-  const troubled = rows.filter(({ lost, slow }) => slow || lost.tone !== "good").length;
+  const unhealthy = rows.filter(({ lost, slow }) => slow || lost.tone !== "good").length;
   return h("div", { "data-key": "leaders" },
-    h("div", { class: "head" }, h("h2", {}, troubled > 0 ? "Rules by lost requests" : "Busiest rules"),
+    h("div", { class: "head" }, h("h2", {}, unhealthy > 0 ? "Rules by lost requests" : "Busiest rules"),
       fleet.rulesTotal > 0 && h("a", { href: "#rules" }, `All ${count(fleet.rulesTotal)}`)),
     rows.length === 0 ? note("No rule has had requests lately.") : h("table", { class: "leaders" },
       h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "rule"),
         ["req/s", "success", "p99"].map((title) => h("th", { scope: "col", class: "number" }, title)))),
-      h("tbody", {}, rows.slice(0, Math.max(MIN_ROWS, Math.min(troubled, MAX_ROWS))).map((it) => row(it, fleet)))),
-    troubled > MAX_ROWS
-      && note(h("a", { href: "#rules", class: "bad" }, plural(troubled - MAX_ROWS, "more rule"), " in trouble")));
+      h("tbody", {}, rows.slice(0, Math.max(MIN_ROWS, Math.min(unhealthy, MAX_ROWS))).map((it) => row(it, fleet)))),
+    unhealthy > MAX_ROWS
+      && note(h("a", { href: "#rules", class: "bad" }, plural(unhealthy - MAX_ROWS, "more rule"), " in trouble")));
 }
 
 function row(rule, fleet) {

@@ -39,7 +39,7 @@ pub(super) struct RuleWriter {
 type Written = BTreeMap<RuleId, blake3::Hash>;
 
 /// The version and the content of each rule that the orchestrator has.
-type Held = BTreeMap<RuleId, (u64, Bytes)>;
+type StoredRules = BTreeMap<RuleId, (u64, Bytes)>;
 
 impl RuleWriter {
     /// Writes the changed rules. Rules that are no longer configured are deleted if `deletes` is
@@ -149,14 +149,18 @@ pub(super) async fn connect(data: &Path) -> Result<OrchestratorClient, CommandFa
     OrchestratorClient::connect(&format!("http://{}", grant.address), token.as_deref()).await
 }
 
-async fn held_rules(client: &OrchestratorClient) -> Result<Held, CommandFailure> {
+async fn held_rules(client: &OrchestratorClient) -> Result<StoredRules, CommandFailure> {
     let rules = client.list("").await?.into_iter();
     Ok(rules.filter_map(|it| Some((RuleId::parse(&it.id)?, (it.version, it.data?)))).collect())
 }
 
 /// Plans the writes that apply the changes of the configured rules. Each write is conditional on
 /// the version in `held`.
-fn plan(wanted: &BTreeMap<RuleId, Bytes>, written: &Written, held: &Held) -> Vec<ClientWrite> {
+fn plan(
+    wanted: &BTreeMap<RuleId, Bytes>,
+    written: &Written,
+    held: &StoredRules,
+) -> Vec<ClientWrite> {
     let is_as_written = |id: &RuleId, data: &Bytes| written.get(id) == Some(&blake3::hash(data));
     let write = |id: &RuleId, data: Option<&Bytes>, version: u64| ClientWrite {
         expected: Some(version),

@@ -145,7 +145,7 @@ async fn at_distances(
     // Describe the setup.
     let LatencyPlan { rate, seed, .. } = *plan;
     let seconds = plan.lasting.as_secs();
-    let (from, to) = plan.trouble();
+    let (from, to) = plan.fault_period();
     say!(
         "\ntargets    {:?} ms RTT, {} concurrent requests each, median service time {} ms\n\
          requests   {rate} per second per proxy ({:.0} % of target capacity) unless overloaded or \

@@ -16,7 +16,7 @@ pub(super) fn scenario(
     contenders: &[LatencyContender],
     all: &[Vec<LatencyRun>],
 ) {
-    let troubled = scenario.fault() != InjectedFault::None;
+    let has_fault = scenario.fault() != InjectedFault::None;
     let mut heading = vec![
         "PROXY",
         "MEAN MS",
@@ -28,7 +28,7 @@ pub(super) fn scenario(
     if scenario == Scenario::Mixed {
         heading.push("MEDIAN MS");
     }
-    if troubled {
+    if has_fault {
         heading.extend(["SHARE %", "LEFT AFTER S", "BACK AFTER S"]);
     }
 
@@ -52,14 +52,14 @@ pub(super) fn scenario(
         if scenario == Scenario::Mixed {
             row.push(of(|run| run.median));
         }
-        if troubled {
+        if has_fault {
             row.extend([of(|run| run.before * 100.0), of(|run| run.left), of(|run| run.back)]);
         }
         row
     });
 
     say!("{}", table(&heading, rows.collect()));
-    if troubled {
+    if has_fault {
         let left = LEFT_SHARE * 100.0;
         say!(
             "SHARE: traffic share before the fault; LEFT: time to drop below {left} %; BACK: time \

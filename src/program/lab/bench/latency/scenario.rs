@@ -141,7 +141,7 @@ impl Scenario {
 
 impl LatencyPlan {
     /// When the fault begins and ends, relative to the start of the run.
-    pub(super) fn trouble(&self) -> (Duration, Duration) {
+    pub(super) fn fault_period(&self) -> (Duration, Duration) {
         (WARM_UP + self.lasting.mul_f64(0.2), WARM_UP + self.lasting.mul_f64(0.6))
     }
 }
@@ -231,21 +231,21 @@ async fn measure_proxy(
 ) -> LatencyRun {
     // Schedule the beginning and the end of the fault.
     let begun = Instant::now();
-    let (from, to) = plan.trouble();
+    let (from, to) = plan.fault_period();
     let is_quiet = scenario.slow_targets() > 0;
-    let troubled = match scenario {
+    let faulty = match scenario {
         Scenario::Stalling => &targets[..NEAR_TARGETS],
         _ if is_quiet => &[],
         _ => &targets[..1],
     };
-    let troubles = async {
+    let injecting = async {
         tokio::time::sleep_until((begun + from).into()).await;
-        for target in troubled {
+        for target in faulty {
             target.set(scenario.fault());
         }
 
         tokio::time::sleep_until((begun + to).into()).await;
-        for target in troubled {
+        for target in faulty {
             target.set(InjectedFault::None);
         }
     };
@@ -258,7 +258,7 @@ async fn measure_proxy(
         _ => (plan.rate, WARM_UP + plan.lasting),
     };
     let asking = load(rate, end, plan.seed).measure(LoadClientPool::new(at, &requests()));
-    let (mut outcome, ()) = tokio::join!(asking, troubles);
+    let (mut outcome, ()) = tokio::join!(asking, injecting);
     outcome.samples.retain(|sample| sample.due >= WARM_UP);
 
     // Collect when each target received a request.
