@@ -72,13 +72,6 @@ impl OrchestratorClient {
         })
     }
 
-    /// Returns the newest rule format that the fleet accepts from this client. Orchestrators up to
-    /// 0.4.0 report none.
-    pub(crate) async fn writable_format(&self) -> Result<Option<u32>, CommandFailure> {
-        let answer = self.node_page(1, String::new(), "").await?;
-        Ok(if self.note.is_forced() { answer.rule_format } else { answer.lowest_rule_format })
-    }
-
     async fn node_page(
         &self,
         page_size: u32,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::Status;
 use tradewind_control::wire::sync_source::heartbeat_message;
 use tradewind_model::protocol::sync_source::SyncReport;
 use tradewind_proto::v1::sync_service_client::SyncServiceClient;
@@ -26,8 +26,6 @@ pub(crate) struct HeartbeatClient {
 /// The response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Acknowledgement {
-    /// The orchestrator's release does not know heartbeats.
-    Unsupported,
     /// The sending `sync` process does not own its prefix of rule ids.
     NotOwner,
     /// The sending `sync` process owns its prefix of rule ids, but orchestrators would not report
@@ -70,7 +68,6 @@ impl HeartbeatClient {
             Ok(response) if response.get_ref().is_registered => Ok(Acknowledgement::Registered),
             Ok(response) if response.get_ref().owns_prefix => Ok(Acknowledgement::Unregistered),
             Ok(_) => Ok(Acknowledgement::NotOwner),
-            Err(status) if status.code() == Code::Unimplemented => Ok(Acknowledgement::Unsupported),
             Err(status) => Err(status),
         }
     }
