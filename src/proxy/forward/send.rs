@@ -1,6 +1,5 @@
 //! Performs one send: writes the request to a connection and waits for the response head.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::Method;
@@ -257,12 +256,11 @@ impl Sender<'_> {
     /// method may be retried, this tries to stop its delivery, so that it cannot arrive after its
     /// retry.
     fn delivery_at_timeout(&self, lease: &Lease, plan: &Plan<'_>) -> RequestDelivery {
-        let time = self.timing();
-        let needs_recall = match self.attempt.path.node() {
-            _ if self.exchange.is_safe() || time.left.is_zero() => false,
-            Some(relay) => plan.retries().may_repeat() && !relay.drops_late_writes.load(Relaxed),
-            None => plan.retries().may_repeat(),
-        };
+        // A relay itself drops a request that arrives after its `Expiry`.
+        let needs_recall = !matches!(self.attempt.path, TargetPath::Relay(_))
+            && !self.exchange.is_safe()
+            && !self.timing().left.is_zero()
+            && plan.retries().may_repeat();
 
         if needs_recall && !lease.recall() {
             RequestDelivery::InTransit

@@ -68,6 +68,8 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
         });
         failure_response(failure)
     });
+
+    // Confirm the expiry. Without that, a sender may reset its connection to stop a late write.
     if exchange.parts.headers.contains_key(relay_headers::EXPIRY) {
         response.headers_mut().insert(relay_headers::EXPIRY, HeaderValue::from_static("1"));
     }

@@ -83,9 +83,6 @@ pub struct Relay {
     pub through: Option<TransitRelay>,
     /// The relay's identity in plans and in the `PathHealth` of targets.
     pub path: ForwardingPath,
-    /// Whether the relay is known to drop requests with unsafe methods after their `Expiry`. Relays
-    /// up to 0.5.0 do not.
-    pub(crate) drops_late_writes: AtomicBool,
     /// Whether this is a detour that requests try first.
     is_taken: AtomicBool,
     /// A random number, from which each thread derives its own order of relays.
@@ -293,7 +290,6 @@ impl Relay {
             address,
             through: None,
             path: ForwardingPath::Relay(address),
-            drops_late_writes: AtomicBool::new(false),
             is_taken: AtomicBool::new(false),
             seed: rand::random(),
             state: AtomicU8::new(RelayState::Unprobed as u8),

@@ -4,7 +4,6 @@
 //! The relay reports the target's behaviour, which this node treats like its own observation.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::time::Instant;
 use tradewind_routing::balance::sticky::ReplicaTag;
@@ -73,11 +72,6 @@ impl Sender<'_> {
     }
 
     fn read_relay_response(&mut self, mut response: TargetResponse, plan: &Plan<'_>) -> SendResult {
-        let knows_expiry = response.head.headers().contains_key(relay_headers::EXPIRY);
-        if knows_expiry && let Some(relay) = self.attempt.path.node() {
-            relay.drops_late_writes.store(true, Relaxed);
-        }
-
         if let Some(reported) = RelayFailure::of(response.head.headers()) {
             return Err(self.reported_failure(reported, response, plan));
         }

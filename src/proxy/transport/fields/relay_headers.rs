@@ -35,7 +35,7 @@ pub(crate) const REPLAY: HeaderName = HeaderName::from_static("tradewind-replay"
 /// Marks a request for the relay's health report, and the response that carries the report.
 pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
 /// The time after which the relay must drop a request with an unsafe method (see
-/// `exchange::expiry`). In a response, the field confirms that the relay supports expiry.
+/// `exchange::expiry`). In a response, the field confirms that the relay enforces it.
 pub(crate) const EXPIRY: HeaderName = HeaderName::from_static("tradewind-expiry");
 /// Marks a request that only asks the relay to test the target. The value names the test.
 pub(crate) const TEST: HeaderName = HeaderName::from_static("tradewind-test");
