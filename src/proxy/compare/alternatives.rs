@@ -102,7 +102,7 @@ impl Tester {
             let clock = self.worker.clock;
             tokio::task::spawn_local(async move {
                 if test.result().await == TestResult::Passed {
-                    check.apply_reports(&[(&relay, false)], &[], clock.now());
+                    check.apply_reports(&[(&relay, false)], clock.now());
                 }
             });
         }

@@ -7,7 +7,6 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -37,9 +36,6 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The time limit of a poll. It allows for a new connection to the other side of the world.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long polling pauses for a relay that does not support health reports. Such a relay logs each
-/// poll as a failed request.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
 
 /// Starts one task for each region that has targets with health checks.
 pub(super) struct ReportPoller {
@@ -58,14 +54,6 @@ struct PolledRegion {
     checks: RefCell<Vec<Weak<TargetCheck>>>,
     /// Notified of each new check, and when an election needs a report.
     hurried: Arc<Notify>,
-    /// Relays that have no health reports, and when to ask them again.
-    unsupported: RefCell<BTreeMap<SocketAddr, Moment>>,
-}
-
-/// How a relay has responded to a poll.
-enum Polled {
-    Report(HealthReport),
-    Unsupported,
 }
 
 impl ReportPoller {
@@ -89,7 +77,6 @@ impl ReportPoller {
             clock: self.clock,
             checks: RefCell::new(vec![Arc::downgrade(check)]),
             hurried: Arc::default(),
-            unsupported: RefCell::default(),
         });
 
         check.set_poll(region.hurried.clone());
@@ -116,47 +103,33 @@ impl PolledRegion {
 
     /// The reports of all relays that respond in time.
     async fn poll_relays(&self) -> Vec<(Arc<Relay>, HealthReport)> {
-        let now = self.clock.now();
-        self.unsupported.borrow_mut().retain(|_, until| now < *until);
-
-        // Poll all relays concurrently, except those that are unused or support no reports.
+        // Poll all relays that are in use concurrently.
         let mut polls = JoinSet::new();
         for relay in self.relaying.relays.load().of_region(&self.name) {
             let endpoint = relay.endpoint.clone();
             let pool = self.pool.clone();
             let clock = self.clock;
             let is_used = relay.is_reachable() && (!relay.is_detour() || relay.is_taken());
-            if is_used && !self.unsupported.borrow().contains_key(&relay.address) {
+            if is_used {
                 let relay = relay.clone();
                 polls.spawn_local(async move {
-                    let polled = poll_relay(&endpoint, &pool, clock).await;
-                    if polled.is_none() {
+                    let report = poll_relay(&endpoint, &pool, clock).await;
+                    if report.is_none() {
                         // Mark the relay as in use, so that its probes notice the failure soon and
                         // look for a detour.
                         relay.note_request();
                     }
-                    Some((relay, polled?))
+                    Some((relay, report?))
                 });
             }
         }
 
-        // Collect the reports, and pause polling for relays that do not support them.
-        let mut reports = Vec::new();
-        for (relay, polled) in polls.join_all().await.into_iter().flatten() {
-            match polled {
-                Polled::Report(report) => reports.push((relay, report)),
-                Polled::Unsupported => {
-                    self.unsupported.borrow_mut().insert(relay.address, now + UNSUPPORTED_PAUSE);
-                }
-            }
-        }
-        reports
+        polls.join_all().await.into_iter().flatten().collect()
     }
 
     /// Applies a round of reports. Returns the shortest interval of the checks, if any are left.
     fn apply(&self, reports: &[(Arc<Relay>, HealthReport)], begun: Moment) -> Option<Duration> {
         let now = self.clock.now();
-        let unsupported = self.reachable_without_reports();
         let mut checks = self.checks.borrow_mut();
         checks.retain(|check| check.strong_count() > 0);
 
@@ -174,23 +147,19 @@ impl PolledRegion {
                 check.record_reported_role(HealthReport::best_role(reports, host.id), begun, now);
             }
 
-            check.apply_reports(&reported, &unsupported, now);
+            check.apply_reports(&reported, now);
             check.health.interval
         });
         intervals.min()
     }
-
-    /// The reachable relays whose release has no health reports.
-    fn reachable_without_reports(&self) -> Vec<Arc<Relay>> {
-        let relays = self.relaying.relays.load();
-        let unsupported = self.unsupported.borrow();
-        let reachable = relays.of_region(&self.name).iter().filter(|relay| relay.is_reachable());
-        reachable.filter(|relay| unsupported.contains_key(&relay.address)).cloned().collect()
-    }
 }
 
-/// Requests the report of one relay; `None` if it does not respond in time.
-async fn poll_relay(relay: &Endpoint, pool: &Rc<ConnectionPool>, clock: Clock) -> Option<Polled> {
+/// Requests the report of one relay; `None` if it does not send one in time.
+async fn poll_relay(
+    relay: &Endpoint,
+    pool: &Rc<ConnectionPool>,
+    clock: Clock,
+) -> Option<HealthReport> {
     let now = Instant::now();
     let deadline = (now + POLL_TIMEOUT).into();
     let mut lease = match pool.kept(relay, false, true, now) {
@@ -198,17 +167,17 @@ async fn poll_relay(relay: &Endpoint, pool: &Rc<ConnectionPool>, clock: Clock) -
         None => timeout(POLL_TIMEOUT, pool.open(relay, false)).await.ok()?.ok()?.0,
     };
 
-    let polled = timeout_at(deadline, request_report(relay, &mut lease, clock)).await;
-    let polled = polled.ok().flatten();
-    if polled.is_none() {
+    let report = timeout_at(deadline, request_report(relay, &mut lease, clock)).await;
+    let report = report.ok().flatten();
+    if report.is_none() {
         lease.spoil();
     }
 
     lease.give_back();
-    polled
+    report
 }
 
-async fn request_report(relay: &Endpoint, lease: &mut Lease, clock: Clock) -> Option<Polled> {
+async fn request_report(relay: &Endpoint, lease: &mut Lease, clock: Clock) -> Option<HealthReport> {
     let body = RequestBody::empty(&BodyProgress::new(clock, Instant::now().into()));
     let request = Request::get("/").header(HOST, "tradewind").header(relay_headers::HEALTH, "1");
     let mut request = request.body(body).ok()?;
@@ -216,8 +185,9 @@ async fn request_report(relay: &Endpoint, lease: &mut Lease, clock: Clock) -> Op
     lease.begin_http2(request);
 
     let head = poll_fn(|cx| lease.poll_head(cx)).await.ok()?;
+    // The empty body of a refusal must not be read as a report in which no check fails.
     if !head.headers().contains_key(relay_headers::HEALTH) {
-        return Some(Polled::Unsupported);
+        return None;
     }
 
     let mut bytes = Vec::new();
@@ -227,5 +197,5 @@ async fn request_report(relay: &Endpoint, lease: &mut Lease, clock: Clock) -> Op
             return None;
         }
     }
-    HealthReport::decode(&bytes).map(Polled::Report)
+    HealthReport::decode(&bytes)
 }

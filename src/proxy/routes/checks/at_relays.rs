@@ -2,11 +2,9 @@
 //!
 //! A relay sends its verdict in its health report, or by refusing a request. A verdict concerns one
 //! path, and is recorded in the target's `PathHealth`. The target is down only if it fails at all
-//! relays. Every verdict expires, because relays of release 870e675 send no reports and so never
-//! revoke one.
+//! relays. Every verdict expires, because a relay that stops sending reports never revokes one.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::Duration;
 
@@ -69,18 +67,11 @@ impl TargetCheck {
 
     /// Applies one round of health reports.
     ///
-    /// `reports` lists each relay that has sent one, and whether the check fails there. `too_old`
-    /// lists the reachable relays whose release sends no reports. The check passes at those unless
-    /// they refuse requests.
-    pub(crate) fn apply_reports(
-        &self,
-        reports: &[(&Relay, bool)],
-        too_old: &[Arc<Relay>],
-        now: Moment,
-    ) {
+    /// `reports` lists each relay that has sent one, and whether the check fails there.
+    pub(crate) fn apply_reports(&self, reports: &[(&Relay, bool)], now: Moment) {
         // Find out whether the relays have disagreed for unusually long.
-        let passes_by_report = reports.iter().any(|(_, fails)| !fails);
-        let is_disputed = passes_by_report && reports.iter().any(|(_, fails)| *fails);
+        let passes = reports.iter().any(|(_, fails)| !fails);
+        let is_disputed = passes && reports.iter().any(|(_, fails)| *fails);
         // Relays probe at different times, so they disagree for a while whenever the target changes.
         let Thresholds { fall, rise } = self.health.thresholds;
         let usual_dispute = fall.max(rise).max(2) * (self.health.interval + self.health.timeout);
@@ -104,14 +95,13 @@ impl TargetCheck {
         }
 
         // Update the target's state. It is down only if no report says that it passes.
-        let passes = passes_by_report || too_old.iter().any(|relay| !self.fails_at(relay, now));
         self.follow_relays(now, |consensus| {
             consensus.passes_until = if passes { now + VERDICT_TTL } else { now };
             if !is_disputed {
                 consensus.agreed = now;
             }
             if !reports.is_empty() {
-                consensus.down_until = if passes_by_report { now } else { now + VERDICT_TTL };
+                consensus.down_until = if passes { now } else { now + VERDICT_TTL };
             }
         });
     }

@@ -90,7 +90,7 @@ fn target_stays_healthy_while_relay_can_reach_it() {
     let round = ProbeRound { check: check.clone(), number: 1, clock: node.clock };
     block_on(round.run_shared(async |_| Some(Err(RequestFailure::ConnectTimeout.into()))));
     let [any_relay, _] = unconnected_relays();
-    let report = |fails: bool| check.apply_reports(&[(&any_relay, fails)], &[], node.clock.now());
+    let report = |fails: bool| check.apply_reports(&[(&any_relay, fails)], node.clock.now());
 
     report(false);
     assert_eq!(at(&node.get()), SERVER);

@@ -36,7 +36,7 @@ fn at(seconds: u64) -> Moment {
 
 /// Whether the target is down after a round in which no relay has responded.
 fn is_down_at(check: &HostCheck, now: Moment) -> bool {
-    check.apply_reports(&[], &[], now);
+    check.apply_reports(&[], now);
     check.is_down()
 }
 
@@ -48,14 +48,14 @@ fn target_is_down_only_while_all_relays_report_failure() {
     for (one_fails, other_fails) in
         [(true, true), (true, false), (true, true), (false, true), (false, false)]
     {
-        check.apply_reports(&[(&one, one_fails), (&other, other_fails)], &[], at(0));
+        check.apply_reports(&[(&one, one_fails), (&other, other_fails)], at(0));
 
         assert_eq!(check.is_down(), one_fails && other_fails);
         assert_eq!(check.fails_at(&one, at(0)), one_fails);
         assert_eq!(check.fails_at(&other, at(0)), other_fails);
     }
 
-    check.apply_reports(&[(&one, true)], &[], at(0));
+    check.apply_reports(&[(&one, true)], at(0));
     assert!(check.is_down(), "a relay without a report has no vote");
     assert!(is_down_at(&check, at(14)));
     assert!(!is_down_at(&check, at(15)));
@@ -68,18 +68,12 @@ fn health_check_passes_only_while_some_relay_reports_success() {
     let passes = |now| check.usability("fra", now) == Usability::Usable;
     assert!(!passes(at(0)));
     for fails in [true, false] {
-        check.apply_reports(&[(&relays[0], true), (&relays[1], fails)], &[], at(0));
+        check.apply_reports(&[(&relays[0], true), (&relays[1], fails)], at(0));
         assert_eq!(passes(at(0)), !fails);
     }
     assert!(!passes(at(15)));
-    check.apply_reports(&[], &[], at(0));
+    check.apply_reports(&[], at(0));
     assert!(!passes(at(0)), "no relay responds");
-
-    check.refused_by(&relays[0], at(20));
-    check.apply_reports(&[], &relays[..1], at(20));
-    assert!(!passes(at(20)), "the older relay has refused a request");
-    check.apply_reports(&[], &relays, at(20));
-    assert!(passes(at(20)));
 }
 
 #[test]
@@ -93,6 +87,6 @@ fn relay_refusal_expires_after_interval_or_next_report() {
     assert!(is_down_at(&check, at(1)));
     assert!(!is_down_at(&check, at(2)) && !check.fails_at(&relay, at(2)));
 
-    check.apply_reports(&[(&relay, false)], &[], at(0));
+    check.apply_reports(&[(&relay, false)], at(0));
     assert!(!check.is_down() && !check.fails_at(&relay, at(0)));
 }
