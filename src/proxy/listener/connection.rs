@@ -34,7 +34,7 @@ use crate::pipeline::Pipeline;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
-    OwnCertificate, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN,
+    OwnCertificate, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_TUNNEL_ALPN,
 };
 
 /// The future that serves a connection whose protocol is known. It is boxed, so it takes only the
@@ -281,12 +281,9 @@ async fn serve_node(
     let Some(node) = client.node() else { return };
 
     // Answer probes.
-    if let Some(alpn @ (RELAY_PROBE_ALPN | RELAY_PADDED_PROBE_ALPN)) =
-        stream.get_ref().1.alpn_protocol()
-    {
-        let is_padded = alpn == RELAY_PADDED_PROBE_ALPN;
+    if stream.get_ref().1.alpn_protocol() == Some(RELAY_PADDED_PROBE_ALPN) {
         let is_draining = &service.pipeline.worker.relaying.is_draining;
-        return relay_probes::answer(stream, is_padded, node, is_draining, phase).await;
+        return relay_probes::answer(stream, node, is_draining, phase).await;
     }
 
     // Serve a detour, HTTP/1.1 or HTTP/2, as ALPN has negotiated.

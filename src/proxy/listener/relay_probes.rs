@@ -18,17 +18,16 @@ use crate::transport::node_identity::{NodePeer, PROBE_DRAINING, PROBE_SERVING};
 /// Answers probes until the connection is idle, the other node is revoked, or this process ends.
 pub(super) async fn answer(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    is_padded: bool,
     node: &NodePeer,
     is_draining: &AtomicBool,
     mut phase: watch::Receiver<TrafficPhase>,
 ) {
     // The first probe is answered in any phase. During a hot restart the old process still accepts
     // connections, and closing one would make the relay look unreachable.
-    let mut is_open = answer_one(&mut stream, is_padded, node, is_draining).await;
+    let mut is_open = answer_one(&mut stream, node, is_draining).await;
     while is_open {
         is_open = tokio::select! {
-            is_open = answer_one(&mut stream, is_padded, node, is_draining) => is_open,
+            is_open = answer_one(&mut stream, node, is_draining) => is_open,
             _ = phase.wait_for(|phase| *phase != TrafficPhase::Serving) => false,
         };
     }
@@ -37,11 +36,10 @@ pub(super) async fn answer(
 /// Waits for one probe and answers it. Returns whether the connection stays open.
 async fn answer_one(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    is_padded: bool,
     node: &NodePeer,
     is_draining: &AtomicBool,
 ) -> bool {
-    let Ok(Ok(padding)) = timeout(IDLE_TIMEOUT, read_probe(stream, is_padded)).await else {
+    let Ok(Ok(padding)) = timeout(IDLE_TIMEOUT, read_probe(stream)).await else {
         return false;
     };
     if !(node.counts)() {
@@ -54,11 +52,7 @@ async fn answer_one(
 }
 
 /// Reads a probe, and returns its padding.
-async fn read_probe(stream: &mut (impl AsyncRead + Unpin), is_padded: bool) -> io::Result<Vec<u8>> {
-    if !is_padded {
-        return stream.read_u8().await.map(|_| Vec::new());
-    }
-
+async fn read_probe(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut padding = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut padding).await?;
     Ok(padding)

@@ -80,10 +80,8 @@ pub(crate) const RELAY_ALPN: &[u8] = b"tradewind-relay";
 /// The ALPN name for requests between nodes over HTTP/1.1. It is used for connections that become a
 /// tunnel or belong to one client.
 pub(crate) const RELAY_HTTP1_ALPN: &[u8] = b"tradewind-relay-http1";
-/// The protocol of probes: the relay answers each byte with `PROBE_SERVING` or `PROBE_DRAINING`.
-pub(crate) const RELAY_PROBE_ALPN: &[u8] = b"tradewind-relay-probe";
-/// The protocol of padded probes. A probe is a two-byte length followed by that much padding, which
-/// the relay echoes after its response.
+/// The ALPN name for probes. A probe is a two-byte length followed by that much padding. The relay
+/// responds with `PROBE_SERVING` or `PROBE_DRAINING`, followed by the same padding.
 pub(crate) const RELAY_PADDED_PROBE_ALPN: &[u8] = b"tradewind-relay-padded-probe";
 /// The response to a probe from a relay that is in service.
 pub(crate) const PROBE_SERVING: u8 = b's';
@@ -100,14 +98,15 @@ pub(crate) const TUNNEL_FOR_PROBES: u8 = b'p';
 pub(crate) const TUNNEL_FOR_REQUESTS: u8 = b'r';
 pub(crate) const TUNNEL_OPEN: u8 = b'o';
 pub(crate) const TUNNEL_FULL: u8 = b'f';
-/// The protocols that a relay speaks, in the order of its preference.
-pub(crate) const RELAY_PROTOCOLS: [&[u8]; 5] =
-    [RELAY_TUNNEL_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
+/// The protocols that a relay speaks, in the order of its preference. Probes must precede
+/// `RELAY_ALPN`, because a node that wants to probe may offer both.
+pub(crate) const RELAY_PROTOCOLS: [&[u8]; 4] =
+    [RELAY_TUNNEL_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
 
-/// Returns the TLS configuration for a connection to a relay, offering `protocols` by ALPN.
-pub(crate) fn client_config(identity: &dyn NodeIdentity, protocols: &[&[u8]]) -> ClientConfig {
+/// Returns the TLS configuration for a connection to a relay, offering `protocol` by ALPN.
+pub(crate) fn client_config(identity: &dyn NodeIdentity, protocol: &[u8]) -> ClientConfig {
     let mut config = ClientConfig::clone(&identity.client());
-    config.alpn_protocols = protocols.iter().map(|alpn| alpn.to_vec()).collect();
+    config.alpn_protocols = vec![protocol.to_vec()];
     config
 }
 

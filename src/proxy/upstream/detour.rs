@@ -12,7 +12,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
-    NodePeer, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN, TUNNEL_FOR_REQUESTS, TUNNEL_FULL, TUNNEL_OPEN,
+    NodePeer, RELAY_TUNNEL_ALPN, TUNNEL_FOR_REQUESTS, TUNNEL_FULL, TUNNEL_OPEN,
 };
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relay_stream::RelayStream;
@@ -30,14 +30,7 @@ impl Relaying {
         (transit, region): (&str, &str),
         purpose: u8,
     ) -> Result<(TlsStream<S>, NodePeer, Duration), RequestFailure> {
-        // Also offer the probe protocol, for a relay of an older release that does not know
-        // tunnels. That relay would otherwise mistake this node for a client and report a failed
-        // handshake.
-        let protocols = [RELAY_TUNNEL_ALPN, RELAY_PROBE_ALPN];
-        let (mut stream, relay) = self.handshake(stream, Some(transit), &protocols).await?;
-        if stream.get_ref().1.alpn_protocol() != Some(RELAY_TUNNEL_ALPN) {
-            return Err(RequestFailure::TlsFailed);
-        }
+        let (mut stream, relay) = self.handshake(stream, Some(transit), RELAY_TUNNEL_ALPN).await?;
 
         let length = u8::try_from(region.len()).map_err(|_| RequestFailure::ConnectRefused)?;
         let begun = Instant::now();

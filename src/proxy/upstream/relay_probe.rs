@@ -1,14 +1,10 @@
 //! Sends one probe to a relay. `engine::relays::health` decides when, and `listener::relay_probes` answers.
 //!
 //! The relay's process must answer, so a probe fails if only the kernel still accepts connections.
-//! Older relays without the probe protocol get an HTTP/2 PING, which they neither log nor count.
-//! Only the padded protocol supports large probes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use h2::client::{Connection, SendRequest};
-use h2::{Ping, PingPong};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
@@ -17,8 +13,7 @@ use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize};
 
 use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
-    NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN,
-    TUNNEL_FOR_PROBES,
+    NodePeer, PROBE_DRAINING, RELAY_PADDED_PROBE_ALPN, TUNNEL_FOR_PROBES,
 };
 use crate::upstream::relays::{RelayLink, Relaying};
 
@@ -28,23 +23,12 @@ pub type ProbeResult = Result<(ProbeAnswer, ProbeConnection), RequestFailure>;
 /// A connection that carries only probes.
 pub struct ProbeConnection {
     relay: NodePeer,
-    protocol: Protocol,
+    stream: Box<TlsStream<Box<dyn RelayLink>>>,
     /// The round-trip time of the last probe.
     pub round_trip: Duration,
     /// Whether the last probe had to open this connection because the previous one was no longer
     /// usable.
     pub is_replacement: bool,
-}
-
-enum Protocol {
-    Padded(Box<TlsStream<Box<dyn RelayLink>>>),
-    SingleBytes(Box<TlsStream<Box<dyn RelayLink>>>),
-    Http2 {
-        connection: Box<Connection<TlsStream<Box<dyn RelayLink>>>>,
-        pings: PingPong,
-        /// The connection closes when this is dropped.
-        _sender: SendRequest<bytes::Bytes>,
-    },
 }
 
 /// Probes a relay over the connection of an earlier probe, or over a new one.
@@ -102,88 +86,48 @@ async fn probe_over(
 }
 
 impl ProbeConnection {
-    fn new(relay: NodePeer, protocol: Protocol) -> ProbeConnection {
-        ProbeConnection { relay, protocol, round_trip: Duration::ZERO, is_replacement: false }
-    }
-
     async fn open(
         relaying: &Relaying,
         region: &str,
         stream: Box<dyn RelayLink>,
     ) -> Result<ProbeConnection, RequestFailure> {
-        let protocols = [RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN];
-        let (stream, relay) = relaying.handshake(stream, Some(region), &protocols).await?;
-
-        let protocol = match stream.get_ref().1.alpn_protocol() {
-            Some(RELAY_PADDED_PROBE_ALPN) => Protocol::Padded(Box::new(stream)),
-            Some(RELAY_PROBE_ALPN) => Protocol::SingleBytes(Box::new(stream)),
-            _ => {
-                let opened = h2::client::handshake(stream).await;
-                let (_sender, mut connection) =
-                    opened.map_err(|_| RequestFailure::ConnectionEnded)?;
-                let pings = connection.ping_pong().ok_or(RequestFailure::Internal)?;
-                Protocol::Http2 { connection: Box::new(connection), pings, _sender }
-            }
-        };
-        Ok(ProbeConnection::new(relay, protocol))
+        let (stream, relay) =
+            relaying.handshake(stream, Some(region), RELAY_PADDED_PROBE_ALPN).await?;
+        let stream = Box::new(stream);
+        Ok(ProbeConnection { relay, stream, round_trip: Duration::ZERO, is_replacement: false })
     }
 
     async fn ask(mut self, size: ProbeSize) -> ProbeResult {
         let node = NodeId::parse(&self.relay.name).ok_or(RequestFailure::TlsCertificate)?;
 
         let begun = Instant::now();
-        let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange(size)).await;
+        let answered = timeout(ANSWER_TIMEOUT, self.exchange(size)).await;
         let is_draining = answered.map_err(|_| RequestFailure::ResponseTimeout)??;
         self.round_trip = begun.elapsed();
 
         Ok((ProbeAnswer { node, is_draining }, self))
     }
-}
 
-impl Protocol {
-    /// Sends a probe and waits for the response. Returns whether the relay is draining, or `None`
-    /// if the protocol cannot report that.
-    async fn exchange(&mut self, size: ProbeSize) -> Result<Option<bool>, RequestFailure> {
-        match self {
-            Protocol::Padded(stream) => {
-                let padding = if size == ProbeSize::Large { LARGE_PADDING } else { 0 };
-                let mut probe = padding.to_be_bytes().to_vec();
-                probe.resize(probe.len() + usize::from(padding), 0);
-                send(stream, &probe, padding).await.map(Some)
-            }
-            Protocol::SingleBytes(stream) => send(stream, &[PROBE], 0).await.map(Some),
-            Protocol::Http2 { connection, pings, .. } => tokio::select! {
-                pong = pings.ping(Ping::opaque()) => {
-                    pong.map(|_| None).map_err(|_| RequestFailure::ConnectionEnded)
-                }
-                _ = &mut **connection => Err(RequestFailure::ConnectionEnded),
-            },
-        }
+    /// Sends a probe and waits for the response. Returns whether the relay is draining.
+    async fn exchange(&mut self, size: ProbeSize) -> Result<bool, RequestFailure> {
+        let padding = if size == ProbeSize::Large { LARGE_PADDING } else { 0 };
+        let mut probe = padding.to_be_bytes().to_vec();
+        probe.resize(probe.len() + usize::from(padding), 0);
+
+        let mut response = vec![0; 1 + usize::from(padding)];
+        let exchange = async {
+            self.stream.write_all(&probe).await?;
+            self.stream.flush().await?;
+            self.stream.read_exact(&mut response).await
+        };
+        exchange.await.map_err(|_| RequestFailure::ConnectionEnded)?;
+        Ok(response[0] == PROBE_DRAINING)
     }
-}
-
-/// Sends a probe and reads a response with `padding` extra bytes. Returns whether the relay is
-/// draining.
-async fn send(
-    stream: &mut TlsStream<Box<dyn RelayLink>>,
-    probe: &[u8],
-    padding: u16,
-) -> Result<bool, RequestFailure> {
-    let mut answer = vec![0; 1 + usize::from(padding)];
-    let exchange = async {
-        stream.write_all(probe).await?;
-        stream.flush().await?;
-        stream.read_exact(&mut answer).await
-    };
-    exchange.await.map_err(|_| RequestFailure::ConnectionEnded)?;
-    Ok(answer[0] == PROBE_DRAINING)
 }
 
 /// The padding of a large probe, in bytes. The probe then fills an ordinary Ethernet packet. If
 /// both ends use jumbo frames, it travels as one larger packet.
 const LARGE_PADDING: u16 = 1_500;
-/// The byte that the unpadded protocol sends as a probe. Relays answer any value.
-const PROBE: u8 = b'?';
 /// The timeout for TCP and TLS. It allows two intercontinental round trips and one lost packet, or
 /// the four round trips of a detour.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -154,7 +154,7 @@ impl Relaying {
     ) -> Result<Box<dyn TargetStream>, RequestFailure> {
         let alpn = if for_tunnel { RELAY_HTTP1_ALPN } else { RELAY_ALPN };
         let region = endpoint.address.via.as_deref();
-        let (stream, relay) = self.handshake(stream, region, &[alpn]).await?;
+        let (stream, relay) = self.handshake(stream, region, alpn).await?;
 
         let relay = Arc::new(relay);
         if let Some(certificates) = &endpoint.learned.certificates {
@@ -164,18 +164,18 @@ impl Relaying {
     }
 
     /// Performs a TLS handshake with a node. Fails unless the node's certificate names `region` and
-    /// one of `protocols` is negotiated.
+    /// `protocol` is negotiated.
     pub(super) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
         region: Option<&str>,
-        protocols: &[&[u8]],
+        protocol: &[u8],
     ) -> Result<(TlsStream<S>, NodePeer), RequestFailure> {
         // A provisional node has no certificate yet.
         let identity = self.identity.as_deref().filter(|identity| identity.has_certificate());
         let identity = identity.ok_or(RequestFailure::TlsCertificate)?;
 
-        let connector = TlsConnector::from(Arc::new(client_config(identity, protocols)));
+        let connector = TlsConnector::from(Arc::new(client_config(identity, protocol)));
         // The certificate itself identifies the node, so the server name is not verified.
         let name = ServerName::try_from("tradewind").map_err(|_| RequestFailure::Internal)?;
         let stream = connector.connect(name, stream).await.map_err(|why| {
@@ -188,7 +188,7 @@ impl Relaying {
         let relay = peer.filter(|peer| Some(&*peer.region) == region);
         let relay = relay.ok_or(RequestFailure::TlsCertificate)?;
 
-        if !session.alpn_protocol().is_some_and(|alpn| protocols.contains(&alpn)) {
+        if session.alpn_protocol() != Some(protocol) {
             return Err(RequestFailure::TlsFailed);
         }
         Ok((stream, relay))

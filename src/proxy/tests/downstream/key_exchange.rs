@@ -170,7 +170,7 @@ fn p256_only_target_needs_hello_retry_only_once() {
 fn control_ports_and_relays_use_post_quantum_key_exchange() {
     let [near, far] = ["fra", "sin"].map(|region| node(region, &Arc::default()).identity.unwrap());
     assert_eq!(handshake(near.client(), far.server().unwrap()), (X25519MLKEM768, Full));
-    let to_relay = Arc::new(client_config(&*far, &[RELAY_ALPN]));
+    let to_relay = Arc::new(client_config(&*far, RELAY_ALPN));
     assert_eq!(handshake(to_relay, server_config(&*near).unwrap()), (X25519MLKEM768, Full));
 }
 

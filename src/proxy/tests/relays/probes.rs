@@ -10,7 +10,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tradewind_model::protocol::relay::ProbeSize::{Large, Small};
 use tradewind_model::protocol::relay::RelayState;
@@ -21,7 +20,7 @@ use crate::tests::test_proxy::{
     Origin, Setup, TestProxy, block_on, closed_port, eventually, ok, status, with_runtime,
 };
 use crate::transport::failure::RequestFailure;
-use crate::transport::node_identity::{RELAY_ALPN, RELAY_PROBE_ALPN, client_config};
+use crate::transport::node_identity::{PROBE_SERVING, RELAY_ALPN, client_config, server_config};
 use crate::upstream::relay_probe::probe;
 use crate::upstream::relays::{RelayTable, Relaying};
 
@@ -35,11 +34,11 @@ fn relay_probe_reports_name_and_drain_state() {
     let (fra, address) = (node("fra", &Arc::default()), relay.handle.addresses()[0]);
     with_runtime(async {
         let (answer, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
-        assert_eq!((answer.node.as_str(), answer.is_draining), ("sin1", Some(false)));
+        assert_eq!((answer.node.as_str(), answer.is_draining), ("sin1", false));
         is_draining.store(true, Relaxed);
         // With a wrong address, only the kept connection can deliver a response.
         let (answer, _) = probe(&fra, "sin", closed_port(), Small, Some(kept)).await.unwrap();
-        assert_eq!(answer.is_draining, Some(true));
+        assert!(answer.is_draining);
         let elsewhere = probe(&fra, "iad", address, Large, None).await;
         assert_eq!(elsewhere.err(), Some(RequestFailure::TlsCertificate));
     });
@@ -74,37 +73,25 @@ fn only_large_probe_fills_packet_in_each_direction() {
 }
 
 #[test]
-fn relay_answers_unpadded_probes_from_older_nodes() {
+fn relay_prefers_padded_probes_among_offered_protocols() {
     let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let identity = node("fra", &Arc::default()).identity.unwrap();
-    let connector = TlsConnector::from(Arc::new(client_config(&*identity, &[RELAY_PROBE_ALPN])));
+    let mut config = client_config(&*identity, RELAY_ALPN);
+    let offered = ["tradewind-relay-padded-probe", "tradewind-relay-probe", "tradewind-relay"];
+    config.alpn_protocols = offered.map(Vec::from).into();
+    let connector = TlsConnector::from(Arc::new(config));
+
     with_runtime(async {
         let stream = TcpStream::connect(relay.handle.addresses()[0]).await.unwrap();
         let mut stream = connector.connect("tradewind".try_into().unwrap(), stream).await.unwrap();
-        for _ in 0..2 {
-            stream.write_u8(b'?').await.unwrap();
-            assert_eq!(stream.read_u8().await.unwrap(), b's');
-        }
-    });
-}
+        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(offered[0].as_bytes()));
 
-#[test]
-fn older_relay_gets_single_byte_probe() {
-    let identity = node("sin", &Arc::default()).identity.unwrap();
-    let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
-    config.alpn_protocols = vec![RELAY_PROBE_ALPN.to_vec(), RELAY_ALPN.to_vec()];
-    let fra = node("fra", &Arc::default());
-    with_runtime(async {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let serving = async {
-            let stream = listener.accept().await.unwrap().0;
-            let mut stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await.unwrap();
-            assert_eq!(stream.read(&mut [0; 8]).await.unwrap(), 1);
-            stream.write_u8(b'd').await.unwrap();
-        };
-        let probing = probe(&fra, "sin", listener.local_addr().unwrap(), Large, None);
-        let ((), answered) = tokio::join!(serving, probing);
-        assert_eq!(answered.unwrap().0.is_draining, Some(true));
+        for _ in 0..2 {
+            let mut response = [0; 4];
+            stream.write_all(b"\0\x03pad").await.unwrap();
+            stream.read_exact(&mut response).await.unwrap();
+            assert_eq!(&response, b"spad");
+        }
     });
 }
 
@@ -147,33 +134,24 @@ fn probe_reconnects_after_relay_closes_connection() {
 }
 
 #[test]
-fn probe_falls_back_to_ping_for_older_relay() {
+fn probe_times_out_at_frozen_relay() {
     let identity = node("sin", &Arc::default()).identity.unwrap();
-    let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
-    config.alpn_protocols = vec![RELAY_ALPN.to_vec()];
+    let acceptor = TlsAcceptor::from(server_config(&*identity).unwrap());
     let fra = node("fra", &Arc::default());
 
     block_on(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (freeze, frozen) = oneshot::channel();
-        let serving = tokio::spawn(async move {
-            let stream = listener.accept().await.unwrap().0;
-            let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await.unwrap();
-            let mut connection = h2::server::handshake(stream).await.unwrap();
-            tokio::select! {
-                _ = connection.accept() => panic!("a probe sends no request"),
-                _ = frozen => {}
-            }
-            (listener, connection)
-        });
+        let serving_once = async {
+            let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+            assert_eq!(stream.read_u16().await.unwrap(), 0);
+            stream.write_u8(PROBE_SERVING).await.unwrap();
+            stream
+        };
+        let (_still_open, first) =
+            tokio::join!(serving_once, probe(&fra, "sin", address, Small, None));
+        let (_, kept) = first.unwrap();
 
-        let (answer, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
-        assert_eq!(answer.is_draining, None);
-        let (_, kept) = probe(&fra, "sin", address, Large, Some(kept)).await.unwrap();
-
-        freeze.send(()).unwrap();
-        let _still_open = serving.await.unwrap();
         tokio::time::pause();
         let over_kept = probe(&fra, "sin", address, Large, Some(kept)).await;
         assert_eq!(over_kept.err(), Some(RequestFailure::ResponseTimeout));
