@@ -250,7 +250,7 @@ impl PathHealth {
 
 impl ForwardingPath {
     /// Whether the path leads through a third region.
-    pub fn is_detour(self) -> bool {
+    pub(crate) fn is_detour(self) -> bool {
         matches!(self, ForwardingPath::Detour(..))
     }
 }

@@ -10,7 +10,7 @@ use tradewind_model::moment::Moment;
 /// How long a rule must be without a usable target before it is considered failed.
 pub const FAILURE_DELAY: Duration = Duration::from_secs(5);
 /// How long a failed rule must have a usable target before it is considered healthy again.
-pub const RECOVERY_DELAY: Duration = Duration::from_secs(10);
+const RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
 /// The result of a target's health check. Better values compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -38,7 +38,7 @@ impl Budget {
     }
 
     /// Takes one retry from the budget. Returns `false` if none is left.
-    pub fn spend(&self, terms: &RetryBudget, now: Moment) -> bool {
+    pub(crate) fn spend(&self, terms: &RetryBudget, now: Moment) -> bool {
         let slot = self.slot(terms, now);
         let (successes, repeats) = self.sums();
         let allowed = f64::from(repeats) + 1.0 <= allowance(terms, successes);
@@ -53,7 +53,7 @@ impl Budget {
     }
 
     /// Records a request that ended in a timeout, after a retry or because it was denied one.
-    pub fn timed_out(&self, terms: &RetryBudget, now: Moment) {
+    pub(crate) fn timed_out(&self, terms: &RetryBudget, now: Moment) {
         self.timeouts[self.slot(terms, now)].fetch_add(1, Relaxed);
         self.number.fetch_or(REPEATED, Relaxed);
     }
@@ -62,7 +62,7 @@ impl Budget {
     ///
     /// The fixed minimum does not apply while most attempts fail. The targets are still working on
     /// the first attempts, so retries would prolong an overload.
-    pub fn allows_timeout(&self, terms: &RetryBudget, now: Moment) -> bool {
+    pub(crate) fn allows_timeout(&self, terms: &RetryBudget, now: Moment) -> bool {
         if self.number.load(Relaxed) & REPEATED == 0 {
             return true;
         }

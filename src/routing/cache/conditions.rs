@@ -36,7 +36,7 @@ pub fn remove(outgoing: &mut HeaderMap) {
 }
 
 /// Whether a target can confirm the response with a 304.
-pub fn has_validator(stored: &HeaderMap) -> bool {
+pub(crate) fn has_validator(stored: &HeaderMap) -> bool {
     stored.contains_key(ETAG) || stored.contains_key(LAST_MODIFIED)
 }
 

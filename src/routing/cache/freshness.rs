@@ -14,13 +14,13 @@ use super::fields::{date, members, seconds};
 
 /// How long a stale response may be served in place of a failure, if neither the response nor its
 /// rule sets a time.
-pub const DEFAULT_STALE_IF_ERROR: Duration = Duration::from_hours(1);
+const DEFAULT_STALE_IF_ERROR: Duration = Duration::from_hours(1);
 /// The longest time for which a response is used without revalidation. Purge logs are not kept any
 /// longer.
 pub const MAX_UNCONFIRMED: Duration = Duration::from_hours(30 * 24);
 /// The longest time for which a response is used without revalidation, at a node that may be
 /// missing purges.
-pub const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_secs(60);
+const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_secs(60);
 
 /// The default limit on the lifetime of error responses. Applications often set a long lifetime
 /// before they know that the request fails.

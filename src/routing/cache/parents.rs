@@ -14,7 +14,7 @@ use super::settings::ParentChoice;
 use crate::balance::hash::mix;
 
 /// The number of parents that a miss tries in turn before it goes to the target.
-pub const TRIED_PARENTS: usize = 2;
+pub(crate) const TRIED_PARENTS: usize = 2;
 
 /// The inputs for choosing the parent region of one target.
 #[derive(Clone, Copy, Debug)]

@@ -57,7 +57,7 @@ impl CacheFilter {
     }
 
     /// Whether `ignoreQuery` covers the parameter with this name.
-    pub fn ignores(&self, name: &str) -> bool {
+    pub(crate) fn ignores(&self, name: &str) -> bool {
         self.ignore_query.iter().any(|ignored| match ignored.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
             None => name == ignored,

@@ -96,7 +96,8 @@ impl Stamps {
     }
 
     /// The number of rows.
-    pub fn rows(&self) -> usize {
+    #[cfg(test)]
+    pub(super) fn rows(&self) -> usize {
         self.rows
     }
 

@@ -32,7 +32,7 @@ impl Tags {
     /// # Errors
     /// Fails if there are more than `MAX_TAGS`. Dropping some tags would make their purges miss the
     /// response.
-    pub fn of(response: &HeaderMap) -> Result<Tags, Unstored> {
+    pub(crate) fn of(response: &HeaderMap) -> Result<Tags, Unstored> {
         let mut tags = BTreeSet::new();
         for tag in listed(response) {
             tags.insert(tag + "\n");
@@ -63,7 +63,7 @@ impl Tags {
 pub const FIELDS: [HeaderName; 4] = [CACHE_GROUPS, SURROGATE_KEY, CACHE_TAG, XKEY];
 
 /// The tags that a response has, or that a `PURGE` request names.
-pub fn listed(fields: &HeaderMap) -> impl Iterator<Item = String> {
+pub(crate) fn listed(fields: &HeaderMap) -> impl Iterator<Item = String> {
     let lines = fields.get_all(CACHE_TAG).into_iter();
     let tags = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     let groups = members(fields, &CACHE_GROUPS).filter_map(|member| text(&group_name(member)));
@@ -73,7 +73,7 @@ pub fn listed(fields: &HeaderMap) -> impl Iterator<Item = String> {
 
 /// Splits a header into space-separated tags. Varnish and API Platform also split at commas, but
 /// Fastly does not, so `a,b` yields `a`, `b` and `a,b`.
-pub fn words(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
+pub(crate) fn words(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
     let lines = fields.get_all(name).into_iter();
     lines.flat_map(|line| line.as_bytes().split(u8::is_ascii_whitespace)).flat_map(|word| {
         let word = word.strip_suffix(b",").unwrap_or(word);

@@ -39,7 +39,7 @@ struct CaptureGroups {
 pub struct Captured(Vec<(String, String)>);
 
 /// The names of the groups of an expression.
-pub fn names(pattern: &str) -> Vec<String> {
+pub(crate) fn names(pattern: &str) -> Vec<String> {
     // Skip the slow compilation if the expression has no named groups, as most do not.
     if !pattern.contains("(?<") && !pattern.contains("(?P<") {
         return Vec::new();

@@ -121,7 +121,7 @@ impl FurtherMatcher {
     ///
     /// # Errors
     /// Fails if an expression cannot be compiled.
-    pub fn compile(conditions: &FurtherConditions) -> Result<FurtherMatcher, RegexRefused> {
+    pub(crate) fn compile(conditions: &FurtherConditions) -> Result<FurtherMatcher, RegexRefused> {
         let texts = |texts: &[TextMatch]| {
             texts.iter().map(TextMatcher::compile).collect::<Result<Vec<_>, _>>()
         };
@@ -145,7 +145,7 @@ impl FurtherMatcher {
     }
 
     /// Returns the first unmet condition, in the order: addresses, host, headers, query, `not`.
-    pub fn first_unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
+    pub(crate) fn first_unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
         self.unmet_with(request, |_| None, |condition| condition.holds(request))
     }
 

@@ -67,7 +67,7 @@ impl PartialEq for HostExpressions {
 ///
 /// # Errors
 /// Fails if the expression is invalid or too large.
-pub fn compile(pattern: &str) -> Result<Regex, RegexRefused> {
+pub(crate) fn compile(pattern: &str) -> Result<Regex, RegexRefused> {
     compile_text(pattern, &whole(pattern))
 }
 
@@ -75,7 +75,7 @@ pub fn compile(pattern: &str) -> Result<Regex, RegexRefused> {
 ///
 /// # Errors
 /// Fails if the expression is invalid or too large.
-pub fn compile_search(pattern: &str, ignore_case: bool) -> Result<Regex, RegexRefused> {
+pub(crate) fn compile_search(pattern: &str, ignore_case: bool) -> Result<Regex, RegexRefused> {
     compile_text(pattern, &search(pattern, ignore_case))
 }
 
@@ -83,7 +83,7 @@ pub fn compile_search(pattern: &str, ignore_case: bool) -> Result<Regex, RegexRe
 ///
 /// # Errors
 /// Fails if the expression is invalid or too large.
-pub fn compile_capturing(pattern: &str) -> Result<Regex, RegexRefused> {
+pub(crate) fn compile_capturing(pattern: &str) -> Result<Regex, RegexRefused> {
     let whole = whole(pattern);
     let config = meta::Config::new().nfa_size_limit(Some(REGEX_NFA_BYTES * 4));
     let built = Regex::builder().syntax(syntax_of(&whole)).configure(config).build(&whole);

@@ -12,8 +12,6 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Alternative;
 
-pub use crate::matching::expression::{RegexRefused, compile};
-
 /// The parts of a request that rules match on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MatchInput<'a> {
@@ -40,7 +38,7 @@ pub struct MatchInput<'a> {
 
 impl<'a> MatchInput<'a> {
     /// The first value of a header, if it is text.
-    pub fn header(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&'a str> {
         self.headers?.get(name)?.to_str().ok()
     }
 }
@@ -58,7 +56,12 @@ pub struct Rank {
 
 impl Rank {
     /// The rank of one alternative of a rule.
-    pub fn of(alternative: &Alternative, index: usize, created: WallTime, id: &RuleId) -> Rank {
+    pub(crate) fn of(
+        alternative: &Alternative,
+        index: usize,
+        created: WallTime,
+        id: &RuleId,
+    ) -> Rank {
         let Alternative { methods, scheme, headers, query, further, path: _ } = alternative;
         let further = further.as_ref().map_or(0, |further| further.count());
         let conditions =
@@ -68,19 +71,19 @@ impl Rank {
     }
 
     /// The index of the alternative within its rule.
-    pub fn alternative(&self) -> usize {
+    pub(crate) fn alternative(&self) -> usize {
         self.alternative
     }
 
     /// Whether two alternatives are equally specific, so that only age and id decide between them.
-    pub fn ties_with(&self, other: &Rank) -> bool {
+    pub(crate) fn ties_with(&self, other: &Rank) -> bool {
         self.conditions == other.conditions
     }
 }
 
 /// Whether the request matches the method, scheme, headers and query of an alternative. The module
 /// `condition` checks the further conditions.
-pub fn allows<'h>(
+pub(crate) fn allows<'h>(
     alternative: &Alternative,
     request: &MatchInput<'_>,
     header: &impl Fn(&str) -> Option<&'h str>,

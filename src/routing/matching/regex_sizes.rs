@@ -56,7 +56,7 @@ impl RegexSizes {
     }
 
     /// Changes the limit for future checks.
-    pub fn set_limit(&mut self, bytes: usize) {
+    pub(crate) fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
     }
 

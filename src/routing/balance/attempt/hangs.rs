@@ -156,7 +156,7 @@ impl TargetCell {
 
     /// Whether the target has recently failed a test that another target passed, and has answered
     /// nothing since.
-    pub fn has_lost_comparison(&self, now: Moment) -> bool {
+    pub(crate) fn has_lost_comparison(&self, now: Moment) -> bool {
         self.healths().any(|health| {
             let lost = &health.lost_comparison;
             lost.age_ms(now) < COMPARISON_TTL_MS && lost.load() > health.answered.load()

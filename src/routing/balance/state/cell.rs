@@ -262,7 +262,7 @@ impl TargetCell {
     }
 
     /// Whether the target has ever been ejected.
-    pub fn was_ejected(&self) -> bool {
+    pub(crate) fn was_ejected(&self) -> bool {
         self.healths().any(|health| health.ejection.has_happened())
     }
 
@@ -336,7 +336,7 @@ impl TargetCell {
     }
 
     /// Whether the target has a latency hint, or a sample or response that is younger than `TTL`.
-    pub fn is_known(&self, now: Moment) -> bool {
+    pub(crate) fn is_known(&self, now: Moment) -> bool {
         self.is_sampled(now)
             || self.address.distance.hinted().is_some()
             || self.address.health.answered.age_ms(now) < millis(TTL)

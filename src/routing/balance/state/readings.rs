@@ -30,7 +30,7 @@ pub struct Readings {
 impl Readings {
     /// How reliable the measurements are, from 0 to 1. Confidence grows with the first 16 samples,
     /// and halves with every 10 seconds of age.
-    pub fn confidence(&self) -> f64 {
+    pub(crate) fn confidence(&self) -> f64 {
         let coverage = self.samples.min(FULL_WEIGHT_SAMPLES) as f64 / FULL_WEIGHT_SAMPLES as f64;
         let freshness = (-self.age.as_secs_f64() / HALF_LIFE_SECONDS).exp2();
         coverage * freshness

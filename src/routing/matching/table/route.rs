@@ -85,7 +85,7 @@ impl<T> Route<T> {
     }
 
     /// Copies the route with another payload.
-    pub fn with_payload<P>(&self, payload: P) -> Route<P> {
+    pub fn with_payload(&self, payload: T) -> Route<T> {
         let Route { id, rule, created, regexes, .. } = self;
         Route {
             id: id.clone(),
@@ -97,7 +97,7 @@ impl<T> Route<T> {
     }
 
     /// Copies the route for a rule that differs only in its targets. Nothing is compiled again.
-    pub fn with_targets_of<P>(&self, rule: Arc<Rule>, payload: P) -> Route<P> {
+    pub fn with_targets_of(&self, rule: Arc<Rule>, payload: T) -> Route<T> {
         Route { rule, ..self.with_payload(payload) }
     }
 

@@ -68,7 +68,9 @@ fn reference(
                         (1, usize::MAX - prefix.len())
                     }
                     Some(PathMatch::Regex(pattern))
-                        if matcher::compile(pattern).unwrap().is_match(asked.path) =>
+                        if crate::matching::expression::compile(pattern)
+                            .unwrap()
+                            .is_match(asked.path) =>
                     {
                         (2, 0)
                     }

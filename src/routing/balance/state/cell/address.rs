@@ -229,7 +229,7 @@ fn is_young(since: &SharedMoment, responses: u32, now: Moment) -> bool {
 ///
 /// `idle` is the time in seconds since the previous sample: the older the mean is, the more of it
 /// is replaced. `samples` is the number of earlier samples.
-pub(crate) fn mean_weight(idle: f64, samples: u64) -> f64 {
+fn mean_weight(idle: f64, samples: u64) -> f64 {
     let decay_by_count = 1.0 / MEAN_SAMPLES;
     let decay_by_time = idle / (idle + MEAN_SECONDS);
 
