@@ -74,8 +74,7 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     }
 
     let is_https = exchange.scheme() == "https";
-    let cookie =
-        values.set_cookie_with_tag(&sticky.settings, (target, tag), is_https, clock.wall());
+    let cookie = values.set_cookie(&sticky.settings, target, tag, is_https, clock.wall());
     // This cannot fail, because the cookie's name and path were validated with the rule.
     let Ok(cookie) = HeaderValue::from_bytes(cookie.as_bytes()) else { return };
     response.headers_mut().append(SET_COOKIE, cookie);

@@ -407,7 +407,7 @@ impl ActiveRule {
     pub(crate) fn visit(&self, headers: &HeaderMap, now: Moment) -> (Visit, ReplicaTag) {
         let Some(sticky) = self.upstreams.sticky() else { return Default::default() };
         let values = cookies(headers, &sticky.settings.cookie);
-        sticky.values.load().read_with_tag(values, |index| self.keeps_client(index, now))
+        sticky.values.load().read(values, |index| self.keeps_client(index, now))
     }
 
     /// Finds the replica to which a sticky cookie binds its client, among the replicas of the

@@ -60,7 +60,10 @@ impl RuleSteering {
         let placed = Level::of_rule(rule, region);
         let sticky = rule.sticky().map(|settings| StickyCookie {
             settings: settings.clone(),
-            values: ArcSwap::from_pointee(CookieValues::new(&CookieKey::of(None), [].iter())),
+            values: ArcSwap::from_pointee(CookieValues::new(
+                &CookieKey::of(None),
+                std::iter::empty(),
+            )),
         });
         let levels = Levels::new(rule, &placed);
         Some(RuleSteering { placed: placed.into(), levels, capacities, in_other_zone, sticky })
@@ -97,7 +100,7 @@ impl StickyCookie {
         key: &CookieKey,
     ) {
         let targets = targets.map(|endpoint| (&*endpoint.address, endpoint.ip()));
-        self.values.store(Arc::new(CookieValues::of_replicas(key, targets)));
+        self.values.store(Arc::new(CookieValues::new(key, targets)));
     }
 }
 

@@ -75,13 +75,9 @@ impl CookieKey {
 }
 
 impl CookieValues {
-    /// Computes the cookie values for the targets with these addresses.
-    pub fn new<'a>(key: &CookieKey, addresses: impl Iterator<Item = &'a TargetAddress>) -> Self {
-        CookieValues::of_replicas(key, addresses.map(|address| (address, None)))
-    }
-
-    /// Like `new`, with the IP address of each target that is a replica.
-    pub fn of_replicas<'a>(
+    /// Computes the cookie values for these targets. Each has its address, and an IP address if it
+    /// is a replica.
+    pub fn new<'a>(
         key: &CookieKey,
         targets: impl Iterator<Item = (&'a TargetAddress, Option<IpAddr>)>,
     ) -> Self {
@@ -99,17 +95,10 @@ impl CookieValues {
     }
 
     /// Finds the target that a request's cookie values name. Malformed values are ignored.
+    ///
+    /// Also returns the cookie's replica tag. If no replica has this tag, the visit names any
+    /// replica of the target.
     pub fn read<'v>(
-        &self,
-        values: impl Iterator<Item = &'v [u8]>,
-        is_usable: impl Fn(usize) -> bool,
-    ) -> Visit {
-        self.read_with_tag(values, is_usable).0
-    }
-
-    /// Like `read`, but also returns the cookie's replica tag. If no replica has this tag, the
-    /// visit names any replica of the target.
-    pub fn read_with_tag<'v>(
         &self,
         values: impl Iterator<Item = &'v [u8]>,
         is_usable: impl Fn(usize) -> bool,
@@ -136,16 +125,14 @@ impl CookieValues {
     }
 
     /// The value of `Set-Cookie` that names a target.
-    pub fn set_cookie(&self, sticky: &Sticky, index: usize, https: bool, now: WallTime) -> String {
-        self.set_cookie_with_tag(sticky, (index, self.tag(index)), https, now)
-    }
-
-    /// Like `set_cookie`, with an explicit replica tag. For a target behind a relay, the replica
-    /// may be known only to that relay.
-    pub fn set_cookie_with_tag(
+    ///
+    /// The caller passes the replica's tag, because for a target behind a relay, the replica may be
+    /// known only to that relay.
+    pub fn set_cookie(
         &self,
         sticky: &Sticky,
-        (index, tag): (usize, ReplicaTag),
+        index: usize,
+        tag: ReplicaTag,
         https: bool,
         now: WallTime,
     ) -> String {
