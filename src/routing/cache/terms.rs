@@ -11,17 +11,17 @@ use http::{HeaderMap, StatusCode};
 use super::conditions::has_validator;
 use super::credentials::{Audience, Credentials};
 use super::directives::Directives;
-use super::fields::{members, split_list};
+use super::fields::members;
 use super::freshness::{Freshness, Timing, stated_lifetime};
 use super::tags::Tags;
 use super::unstored::Unstored;
-use super::vary::{RequestFields, Variant};
+use super::vary::Variant;
 
 /// The properties of a request on which caching decisions depend.
 #[derive(Clone, Copy)]
 pub struct CacheRequest<'r> {
     /// The request's headers, as the target receives them.
-    pub headers: &'r dyn RequestFields,
+    pub headers: &'r HeaderMap,
     /// How the request identifies a user.
     pub credentials: Credentials,
     /// The `ttl` of the `cache` filter that applies to the request.
@@ -164,10 +164,6 @@ fn is_event_stream(content_type: &[u8]) -> bool {
         || essence.eq_ignore_ascii_case(b"multipart/x-mixed-replace")
 }
 
-fn forbids_storing(request: &dyn RequestFields) -> bool {
-    let mut forbids = false;
-    request.values(&CACHE_CONTROL, &mut |line| {
-        forbids |= split_list(line).any(|directive| directive.eq_ignore_ascii_case(b"no-store"));
-    });
-    forbids
+fn forbids_storing(request: &HeaderMap) -> bool {
+    members(request, &CACHE_CONTROL).any(|directive| directive.eq_ignore_ascii_case(b"no-store"))
 }

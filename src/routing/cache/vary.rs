@@ -25,17 +25,6 @@ const CODINGS: [&str; 3] = ["zstd", "br", "gzip"];
 const ACCEPTED: [&str; 8] =
     ["identity", "zstd", "br", "zstd, br", "gzip", "zstd, gzip", "br, gzip", "zstd, br, gzip"];
 
-/// The fields of a request as its target receives them.
-pub trait RequestFields {
-    /// Calls `visit` with each line of the field, in order.
-    fn values(&self, name: &HeaderName, visit: &mut dyn FnMut(&[u8]));
-
-    /// The names of the fields that may hold an API key, in any order. By default, there are none.
-    fn api_key_names(&self) -> Vec<&HeaderName> {
-        Vec::new()
-    }
-}
-
 /// The request headers that a response varies on, and a digest of their values. The default matches
 /// every request, as for a response without `Vary`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,22 +37,9 @@ pub struct Variant {
     digest: [u8; 32],
 }
 
-impl RequestFields for HeaderMap {
-    fn values(&self, name: &HeaderName, visit: &mut dyn FnMut(&[u8])) {
-        for line in self.get_all(name) {
-            visit(line.as_bytes());
-        }
-    }
-
-    fn api_key_names(&self) -> Vec<&HeaderName> {
-        let is_key = |name: &&HeaderName| KEY_ENDINGS.iter().any(|it| name.as_str().ends_with(it));
-        self.keys().filter(is_key).collect()
-    }
-}
-
 impl Variant {
     pub(super) fn of(
-        request: &dyn RequestFields,
+        request: &HeaderMap,
         response: &HeaderMap,
         is_shared: bool,
     ) -> Result<Variant, Unstored> {
@@ -78,7 +54,7 @@ impl Variant {
             }
         }
 
-        if names.contains(&COOKIE) && has_field(request, &COOKIE) {
+        if names.contains(&COOKIE) && request.contains_key(COOKIE) {
             return Err(Unstored::VaryCookie);
         }
 
@@ -114,46 +90,50 @@ impl Variant {
     }
 
     /// Whether `request` has this variant's values in the headers that the response varies on.
-    pub fn matches(&self, request: &dyn RequestFields) -> bool {
+    pub fn matches(&self, request: &HeaderMap) -> bool {
         self.digest == self.digest_for(request)
     }
 
     /// Hashes `request`'s values for the headers that select this variant. A lookup computes this
     /// once for all variants that are selected alike.
-    pub fn digest_for(&self, request: &dyn RequestFields) -> [u8; 32] {
-        let mut keys = if self.varies_by_keys { request.api_key_names() } else { Vec::new() };
+    pub fn digest_for(&self, request: &HeaderMap) -> [u8; 32] {
+        let mut keys =
+            if self.varies_by_keys { api_key_names(request).collect() } else { Vec::new() };
         keys.sort_unstable_by_key(|name| name.as_str());
         digest(&self.names, &keys, request)
     }
+}
+
+/// The names of the request headers that may hold an API key, in any order.
+pub fn api_key_names(request: &HeaderMap) -> impl Iterator<Item = &HeaderName> {
+    request.keys().filter(|name| KEY_ENDINGS.iter().any(|it| name.as_str().ends_with(it)))
 }
 
 /// Reduces `Accept-Encoding` to zstd, br and gzip without weights, so that the many spellings of
 /// clients lead to at most eight variants. A request without the field stays without it.
 pub fn reduce_accept_encoding(outgoing: &mut HeaderMap) {
     if outgoing.contains_key(ACCEPT_ENCODING) {
-        let accepted = ACCEPTED[accepted_codings(&*outgoing)];
+        let accepted = ACCEPTED[accepted_codings(outgoing)];
         outgoing.insert(ACCEPT_ENCODING, HeaderValue::from_static(accepted));
     }
 }
 
 /// The set of `CODINGS` that a request accepts, as an index of `ACCEPTED`.
-fn accepted_codings(request: &dyn RequestFields) -> usize {
+fn accepted_codings(request: &HeaderMap) -> usize {
     let mut accepted = 0;
     let mut refused = 0;
-    request.values(&ACCEPT_ENCODING, &mut |line| {
-        for member in split_list(line) {
-            let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-            let name = parts.next().unwrap_or_default();
-            let is_refused = parts.any(is_zero_weight);
+    for member in members(request, &ACCEPT_ENCODING) {
+        let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+        let name = parts.next().unwrap_or_default();
+        let is_refused = parts.any(is_zero_weight);
 
-            match CODINGS.iter().position(|it| name.eq_ignore_ascii_case(it.as_bytes())) {
-                Some(bit) if is_refused => refused |= 1 << bit,
-                Some(bit) => accepted |= 1 << bit,
-                None if name == b"*" && !is_refused => accepted = ACCEPTED.len() - 1,
-                None => {}
-            }
+        match CODINGS.iter().position(|it| name.eq_ignore_ascii_case(it.as_bytes())) {
+            Some(bit) if is_refused => refused |= 1 << bit,
+            Some(bit) => accepted |= 1 << bit,
+            None if name == b"*" && !is_refused => accepted = ACCEPTED.len() - 1,
+            None => {}
         }
-    });
+    }
 
     accepted & !refused
 }
@@ -165,17 +145,11 @@ fn is_zero_weight(parameter: &[u8]) -> bool {
     }
 }
 
-fn has_field(request: &dyn RequestFields, name: &HeaderName) -> bool {
-    let mut is_present = false;
-    request.values(name, &mut |_| is_present = true);
-    is_present
-}
-
 /// Hashes the named request headers, ignoring line splits and spaces around commas. Headers cannot
 /// contain NUL or a line feed, so these bytes separate names and members unambiguously.
 ///
 /// The values of `keys` are not lists, so they are hashed exactly.
-fn digest(names: &[HeaderName], keys: &[&HeaderName], request: &dyn RequestFields) -> [u8; 32] {
+fn digest(names: &[HeaderName], keys: &[&HeaderName], request: &HeaderMap) -> [u8; 32] {
     if names.is_empty() && keys.is_empty() {
         return [0; 32];
     }
@@ -186,14 +160,18 @@ fn digest(names: &[HeaderName], keys: &[&HeaderName], request: &dyn RequestField
         if *name == ACCEPT_ENCODING {
             hasher.update(ACCEPTED[accepted_codings(request)].as_bytes());
         } else {
-            request.values(name, &mut |line| hash_line(&mut hasher, name, line));
+            for line in request.get_all(name) {
+                hash_line(&mut hasher, name, line.as_bytes());
+            }
         }
         hasher.update(b"\0");
     }
 
     for name in keys {
         hasher.update(b"\n").update(name.as_str().as_bytes()).update(b"\0");
-        request.values(name, &mut |line| _ = hasher.update(line).update(b"\n"));
+        for line in request.get_all(*name) {
+            hasher.update(line.as_bytes()).update(b"\n");
+        }
         hasher.update(b"\0");
     }
 

@@ -13,7 +13,7 @@ use tradewind_model::text::plural::plural;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::freshness::Freshness;
 use tradewind_routing::cache::terms::CacheRequest;
-use tradewind_routing::cache::vary::Variant;
+use tradewind_routing::cache::vary::{Variant, api_key_names};
 use tradewind_rules::filters::{AuthMethod, FilterSource, ReceivedRequest};
 
 use super::explanation::{Flow, StepResult, Trace};
@@ -260,7 +260,7 @@ fn describe_variants(entries: &[Arc<CacheEntry>], asked: &CacheRequest<'_>) -> S
     }
 
     // Mention API keys only if this request has one, or they may be why an entry does not match.
-    let has_keys = !asked.headers.api_key_names().is_empty();
+    let has_keys = api_key_names(asked.headers).next().is_some();
     let is_for_other_request = |variant: &Variant| !variant.matches(asked.headers);
     if variants().any(|it| it.varies_by_keys() && (has_keys || is_for_other_request(it))) {
         text.push_str(
