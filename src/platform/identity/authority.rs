@@ -42,7 +42,8 @@ pub struct Voucher<'k> {
     /// The rotations of the cluster key.
     pub links: &'k [KeyLink],
     /// The previous cluster key's signature over the current CA, made during the last rotation. It
-    /// lets releases that cannot follow rotations accept this CA.
+    /// shows `finish_renewal` that the key was replaced. The CA certificate carries it too, so that
+    /// the previous key verifies this CA without the rotations.
     pub vouched: Option<Signature>,
 }
 

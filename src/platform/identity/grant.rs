@@ -37,8 +37,8 @@ pub struct Grant {
     pub other_addresses: Vec<String>,
     /// The cluster key that signed the token.
     pub key: PublicKey,
-    /// The key with which the holder signs rules that are written at nodes. Tokens of earlier
-    /// releases and tokens that cannot write have none.
+    /// The key with which the holder signs rules that are written at nodes. A token that cannot
+    /// write has none, and any other token may lack it.
     pub signing: Option<SigningKey>,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct GrantMessage {
     #[prost(uint64, tag = "6")]
     pub(super) valid_ms: u64,
     /// The seed of the holder's signing key. This field and `signing_certified` are empty if the
-    /// token has no such key. Earlier releases ignore both fields.
+    /// token has no such key.
     #[prost(bytes = "vec", tag = "7")]
     pub(super) signing_seed: Vec<u8>,
     #[prost(bytes = "vec", tag = "8")]
@@ -77,7 +77,7 @@ pub(super) struct GrantMessage {
     #[prost(message, optional, tag = "10")]
     pub(super) group: Option<GroupMessage>,
     /// The operators from whose tokens this token derives. They are not encoded in `identity`,
-    /// because earlier releases refuse unknown parameters there.
+    /// because an unknown parameter there makes a token invalid, while an unknown field is ignored.
     #[prost(message, repeated, tag = "11")]
     pub(super) issuers: Vec<IssuerMessage>,
 }
@@ -91,8 +91,8 @@ pub(super) struct IssuerMessage {
     issued_ms: u64,
 }
 
-/// The error message for a caller whose certificate was revoked. Older releases recognise this
-/// sentence, so it must not change.
+/// The error message for a caller whose certificate was revoked. A caller may compare this
+/// sentence if the error has no details, so it must not change.
 pub const REVOKED_CERTIFICATE: &str = "the certificate was revoked";
 
 /// Why a token is refused.
@@ -343,12 +343,12 @@ mod tests {
     }
 
     #[test]
-    fn token_identity_omits_issuers_for_backward_compatibility() {
+    fn token_identity_omits_issuers() {
         let token = writer_grant().sign(&key());
 
         let (message, _) = GrantMessage::open(&token).unwrap();
 
-        assert!(!message.identity.contains("lead"), "earlier releases would refuse the token");
+        assert!(!message.identity.contains("lead"), "issuers have their own field");
     }
 
     #[test]

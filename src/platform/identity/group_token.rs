@@ -1,7 +1,7 @@
 //! Group tokens, with which any number of nodes join and renew their certificates.
 //!
 //! A group token has the same envelope as other tokens, with its content in a separate field.
-//! Earlier releases read it as an expired token of no cluster, which grants nothing.
+//! The other fields describe an expired token of no cluster, which grants nothing.
 //!
 //! Invariant: `Debug` never shows a token.
 
@@ -93,7 +93,7 @@ impl GroupToken {
         };
 
         let message = GrantMessage {
-            identity: holder_for_earlier_releases().uri(),
+            identity: placeholder_identity().uri(),
             key: self.group.token_key.0.to_vec(),
             group: Some(group),
             ..GrantMessage::default()
@@ -218,11 +218,11 @@ impl std::fmt::Display for GroupRefusal {
     }
 }
 
-/// The placeholder identity that earlier releases see in a group token.
+/// The identity in the envelope of a group token. It is part of the signed bytes.
 ///
-/// Those releases refuse to start, with the message "this is the token of reader NAME, and no join
-/// token". The placeholder's name is chosen so that this message explains the real cause.
-fn holder_for_earlier_releases() -> Identity {
+/// A node that ignores the group field refuses to start, with the message "this is the token of
+/// reader NAME, and no join token". The name is chosen so that this message explains the real cause.
+fn placeholder_identity() -> Identity {
     Identity {
         cluster: ClusterId([0; 32]),
         role: Role::Reader,

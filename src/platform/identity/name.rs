@@ -46,7 +46,7 @@ pub struct TokenIssuer {
 /// `Writer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Only purges the cache. Earlier releases do not know this role, and refuse its tokens.
+    /// Only purges the cache.
     Purger,
     /// Reads everything.
     Reader,

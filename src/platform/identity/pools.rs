@@ -1,9 +1,9 @@
 //! The pools that a token may add to and use, and the named ports that its rules may have.
 //!
 //! Pools and ports are stored among the token's hosts, with a prefix such as `pool:` that no valid
-//! host has. An earlier release reads them as hosts that match nothing, so the token gains no
-//! permissions there, and its signatures on writes at nodes stay valid. Such a release cannot issue
-//! these entries either, because it validates hosts.
+//! host has. Read as hosts, these entries match nothing and so grant nothing. As hosts, they are
+//! also covered by the signatures on writes at nodes. Hosts are validated when a token is issued, so
+//! an entry cannot be passed off as one.
 
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::ports::is_port_name;

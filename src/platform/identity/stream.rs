@@ -228,7 +228,7 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
     }
 }
 
-/// The server name that the programs of a cluster request, in all releases.
+/// The server name that the programs of a cluster request. It is part of the protocol.
 const CLUSTER_SERVER_NAME: &str = "tradewind";
 /// The error message for a server that answers a TLS handshake in clear text.
 const NO_TLS: &str = "the server does not use TLS, but the fleet that issued this token or \

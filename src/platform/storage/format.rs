@@ -59,8 +59,8 @@ pub fn check(transaction: &ReadTransaction, known: u8) -> Result<(), NewerFormat
     if found > known { Err(NewerFormat { found: Some(found), known }) } else { Ok(()) }
 }
 
-/// Opens a table. Returns `None` if the table does not exist, as in a new store or a store from an
-/// earlier release.
+/// Opens a table. Returns `None` if the table does not exist, because a store may lack any table
+/// that has not been written yet.
 pub fn open_table<K: Key + 'static, V: Value + 'static>(
     read: &ReadTransaction,
     table: TableDefinition<'_, K, V>,

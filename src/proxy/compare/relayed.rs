@@ -1,8 +1,7 @@
 //! Tests a target through a relay. Contains both the requesting node's side and the relay's side.
 //!
 //! The request is a relayed `OPTIONS /`, with the kind of test in a header. The relay runs that
-//! test itself against the replicas of the target. Relays up to 0.5.0 pass the request on instead,
-//! which is nearly as good.
+//! test itself against the replicas of the target.
 
 use std::sync::Arc;
 

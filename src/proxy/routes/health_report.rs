@@ -3,8 +3,8 @@
 //! Nodes of other regions cannot probe the targets behind a relay, so they poll this report. It is
 //! empty while all targets are healthy, and costs O(failing checks) otherwise.
 //!
-//! Further details are `Mark`s: ids that are derived from a check's id, so that earlier releases
-//! ignore them. The checks of exclusive roles have marks even while they pass.
+//! Further details are `Mark`s: ids that are derived from a check's id, so that a node ignores
+//! the marks that it does not know. The checks of exclusive roles have marks even while they pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};

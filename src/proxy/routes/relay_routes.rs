@@ -215,7 +215,7 @@ pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
     let flags = u64::from(policy.passthrough.is_some())
         | u64::from(!policy.forwarding.reuses_connections) << 1
         | u64::from(policy.forwarding.closes_with_target) << 2;
-    // Combine the newer settings by XOR. They are 0 by default, so the digest then equals that of
-    // earlier releases.
+    // Nodes compare this digest, so its formula is part of the protocol. The settings that are
+    // combined by XOR are 0 by default, and then leave the digest unchanged.
     hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ tls.trust ^ flags
 }

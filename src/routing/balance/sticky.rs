@@ -5,8 +5,7 @@
 //! and the address, so all nodes and rules agree without keeping any state.
 //!
 //! For a replica behind a host name, the replica's tag precedes the ten digits of the time.
-//! Releases that do not know replicas read the whole number as a time, and so still find the
-//! target.
+//! A value without a tag names any replica of the target.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -21,8 +20,8 @@ use tradewind_model::rule::balance::{SameSite, Sticky};
 const NAME_BYTES: usize = 24;
 /// The factor that shifts a replica's tag in front of the ten digits of the time in a cookie value.
 const TAG_UNIT: u64 = 10_000_000_000;
-/// The largest replica tag. Older releases read tag and time together as seconds, and that number
-/// must not overflow when they convert it to milliseconds.
+/// The largest replica tag. Tags are hashes modulo this number, so changing it would move the
+/// sessions of existing cookies to other replicas.
 const MAX_TAG: u32 = 999_999;
 
 /// Identifies one replica of a target. The default value means no replica.

@@ -105,7 +105,7 @@ mod tests {
         assert!(sizes.check(&id("c"), 0).is_ok());
         assert!(sizes.check(&id("b"), 40).is_ok());
         assert!(sizes.check(&id("b"), 41).is_err());
-        // More than fits: stored by a release without a limit, say.
+        // A stored rule may exceed the limit.
         sizes.set(&id("b"), 400);
         assert!(sizes.check(&id("b"), 300).is_ok(), "it takes less than before");
         sizes.set(&id("b"), 0);

@@ -43,8 +43,8 @@ pub fn explanation_document(
     if found.rule.is_some() {
         document.alternative = Some(found.alternative);
         document.action = Some(verdict.action.to_owned());
-        // Omit the status of a forwarded request, because earlier releases of `tradewind explain`
-        // show the targets only if there is no status.
+        // Omit the status of a forwarded request, because readers of the document may show the
+        // targets only if there is no status.
         if !verdict.is_forwarded() {
             document.status = Some(status);
             document.location = Some(verdict.location.clone());

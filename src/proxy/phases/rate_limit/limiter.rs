@@ -285,9 +285,9 @@ fn all_ids(buckets: ClientBuckets) -> impl Iterator<Item = BucketId> {
 
 /// Selects the bucket against which a client's request is checked.
 ///
-/// A key and an address can have the same text. Nodes of release 870e675 count both in one common
-/// bucket, which is preferred here so that their requests are included. If both clients are active,
-/// each uses its own bucket.
+/// A key and an address can have the same text. While only one such client is active, it uses
+/// their common bucket, because other nodes report its requests under that id. If both clients are
+/// active, each uses its own bucket.
 fn deciding_id(buckets: ClientBuckets, locked: &mut LockedBuckets<'_>) -> BucketId {
     match buckets.ambiguous {
         Some(it) if locked.shard(it.namesake).get(it.namesake).is_none() => it.common,

@@ -93,8 +93,8 @@ impl TargetCheck {
         asked: Moment,
         now: Moment,
     ) {
-        // A relay of 0.7.0 sends no mark for a passing target unless the rule has `exclusive`. Taking
-        // that for silence would make a role of several replicas look exclusive.
+        // A relay may send no mark for a passing target unless the rule has `exclusive`. Taking that
+        // for silence would make a role of several replicas look exclusive.
         if report == Some(RoleReport::Shows(Unknown)) && !self.health.options.is_exclusive() {
             return;
         }

@@ -299,7 +299,7 @@ impl Checks {
     }
 }
 
-/// The id of a check. Nodes of different releases have to compute the same one.
+/// The id of a check. Health reports carry it, so all nodes must compute the same one.
 fn check_id(endpoint: &Endpoint, settings: &CheckSettings) -> u64 {
     let health = &settings.health;
     let options = &health.options;

@@ -248,7 +248,7 @@ fn sticky_cookie_keeps_replica_across_dns_changes() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
-fn legacy_sticky_cookie_is_upgraded_with_replica() {
+fn sticky_cookie_without_tag_gets_replica_tag() {
     let ((port, _servers), other) = (servers(&[named as Answering; 2]), Origin::start(named));
     let data = json!({
         "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } },
@@ -257,14 +257,12 @@ fn legacy_sticky_cookie_is_upgraded_with_replica() {
     let proxy = start(rule(port, json!({}), data), &[2, 3]);
     let tagged = std::iter::repeat_with(|| get(&proxy, "")).find(|it| at(it) != 1).unwrap();
     let tagged = cookie(&tagged).unwrap();
-    let (released, number) = tagged.trim_end().split_once('.').unwrap();
-    assert!(
-        number.parse::<u64>().unwrap().checked_mul(1_000).is_some(),
-        "0.3.0 reads it as a time"
-    );
+    let (untagged, number) = tagged.trim_end().split_once('.').unwrap();
+    let tag = number.parse::<u64>().unwrap() / 10_000_000_000;
+    assert!((1..=999_999).contains(&tag), "the tag precedes ten digits of time: {number}");
     for _ in 0..8 {
-        let response = get(&proxy, &format!("{released}\r\n"));
-        assert!(at(&response) != 1 && cookie(&response).unwrap().starts_with(released));
+        let response = get(&proxy, &format!("{untagged}\r\n"));
+        assert!(at(&response) != 1 && cookie(&response).unwrap().starts_with(untagged));
     }
 }
 

@@ -236,7 +236,7 @@ fn revalidation_matches_only_encodings_that_client_accepts() {
     for (stored, expected, tag) in [
         (r#"W/"1-tw-br", W/"0-tw-gzip", W/"1-tw-gzip""#, 304, r#"W/"1-tw-gzip""#),
         (r#"W/"1-tw-br""#, 200, r#"W/"1-tw-gzip""#),
-        // From a node of an earlier release.
+        // A stored tag may lack the suffix that names the coding.
         (r#"W/"1""#, 304, r#"W/"1""#),
     ] {
         let answer = request(&proxy, "GET /text", &format!("{GZIP}if-none-match: {stored}\r\n"));

@@ -1,8 +1,7 @@
 //! Detects forwarding loops from Via (RFC 9110, section 7.6.3) and CDN-Loop (RFC 8586).
 //!
 //! A request may legitimately pass a node more than once, as when a front end calls another host or
-//! path with the headers that it has received. Passes are therefore counted. Earlier releases write
-//! and check the same entries, so loops also end in fleets with mixed releases.
+//! path with the headers that it has received. Passes are therefore counted.
 
 use http::header::{HeaderMap, VIA};
 

@@ -7,7 +7,7 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 /// parent needs to use its cache. In a response, it carries a `ParentResult`.
 pub(crate) const CACHE: HeaderName = HeaderName::from_static("tradewind-cache");
 /// Marks a `stale` response that replaces a stalled fetch instead of a failed one. It is a separate
-/// field because older nodes discard a response with an unknown result.
+/// field because a child discards a response with an unknown result.
 const STALLED: HeaderName = HeaderName::from_static("tradewind-stalled");
 /// The purges that the parent must have applied.
 pub(crate) const PURGED: HeaderName = HeaderName::from_static("tradewind-purged");
