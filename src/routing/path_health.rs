@@ -71,7 +71,7 @@ pub enum PathFailure {
 
 /// Whether requests should take a path. Better values sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PathStanding {
+pub enum PathAvailability {
     /// The path has no recorded failure.
     Clear,
     /// Since this moment, a request may find out whether the path works again.
@@ -130,11 +130,13 @@ impl PathHealth {
         subject: AffectedRequests,
         path: ForwardingPath,
         now: Moment,
-    ) -> PathStanding {
+    ) -> PathAvailability {
         match self.failed.get(&(subject, path)) {
-            None => PathStanding::Clear,
-            Some(entry) if now < entry.avoided_until => PathStanding::Avoided(entry.avoided_until),
-            Some(entry) => PathStanding::DueForTrial(entry.avoided_until),
+            None => PathAvailability::Clear,
+            Some(entry) if now < entry.avoided_until => {
+                PathAvailability::Avoided(entry.avoided_until)
+            }
+            Some(entry) => PathAvailability::DueForTrial(entry.avoided_until),
         }
     }
 
@@ -255,10 +257,10 @@ impl ForwardingPath {
     }
 }
 
-impl PathStanding {
+impl PathAvailability {
     /// Whether other paths take precedence.
     pub fn is_avoided(self) -> bool {
-        matches!(self, PathStanding::Avoided(_))
+        matches!(self, PathAvailability::Avoided(_))
     }
 }
 
@@ -298,7 +300,7 @@ mod tests {
     fn single_missed_response_does_not_eject_relay() {
         let mut paths = PathHealth::default();
         paths.failed(Target, RELAY, PathFailure::NoAnswer, at(0));
-        assert_eq!(paths.availability(Target, RELAY, at(0)), PathStanding::DueForTrial(at(0)));
+        assert_eq!(paths.availability(Target, RELAY, at(0)), PathAvailability::DueForTrial(at(0)));
         assert!(!paths.reached(Target, RELAY, at(1)));
     }
 

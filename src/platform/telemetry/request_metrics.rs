@@ -44,7 +44,7 @@ pub struct RequestMetrics {
     pub in_flight: Gauge,
     pub connections: Gauge,
     /// Idle connections that hold no buffer.
-    pub resting: Gauge,
+    pub idle_connections: Gauge,
     /// Requests refused because of load shedding.
     pub shed: AtomicU64,
     /// Connections closed because too many were open.
@@ -361,7 +361,7 @@ impl RequestMetrics {
             ("tradewind_connections", &self.connections, "Open client connections."),
             (
                 "tradewind_connections_resting",
-                &self.resting,
+                &self.idle_connections,
                 "Idle client connections that have released their buffers.",
             ),
         ];

@@ -38,7 +38,7 @@ pub(crate) enum Bypass {
     Provisional,
     /// A new process has taken over from this one. Only the new process receives and confirms
     /// purges, so this cache could serve purged responses.
-    HandedOver,
+    Replaced,
     /// This node is the parent cache of another node, and has not yet applied a purge that the
     /// other node has applied.
     PurgesBehind,
@@ -114,7 +114,7 @@ impl Bypass {
             Bypass::Replayed => "replayed",
             Bypass::Disabled => "disabled",
             Bypass::Provisional => "provisional",
-            Bypass::HandedOver => "handed_over",
+            Bypass::Replaced => "handed_over",
             Bypass::PurgesBehind => "purges_behind",
         }
     }
@@ -134,7 +134,7 @@ impl Bypass {
             Bypass::Replayed => "a target has asked for a replay",
             Bypass::Disabled => "no cache memory is allocated on this node (`--cache-memory`)",
             Bypass::Provisional => "the node is provisional and does not receive purges",
-            Bypass::HandedOver => "this process no longer receives purges after a hot restart",
+            Bypass::Replaced => "this process no longer receives purges after a hot restart",
             Bypass::PurgesBehind => "the parent cache has not yet applied all purges",
         }
     }

@@ -155,7 +155,7 @@ fn apply_range(
         _ if status != StatusCode::OK || !conditions::range_applies(request, headers) => {
             (status, None)
         }
-        Requested::Part(part) => {
+        Requested::Partial(part) => {
             headers.insert(CONTENT_RANGE, range::content_range(&part, length));
             headers.insert(CONTENT_LENGTH, HeaderValue::from(part.len()));
             (StatusCode::PARTIAL_CONTENT, Some(part))

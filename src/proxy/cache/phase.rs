@@ -65,7 +65,7 @@ pub(crate) async fn serve(
     let bypass = Bypass::of(exchange)
         .or_else(|| Bypass::of_cookies(settings, &exchange.parts.headers))
         .or_else(|| Bypass::of_node(&cache.store, exchange.worker.relaying.is_provisional()))
-        .or_else(|| exchange.worker.is_handed_over.get().then_some(Bypass::HandedOver));
+        .or_else(|| exchange.worker.is_replaced.get().then_some(Bypass::Replaced));
     if !matches!(bypass, Some(Bypass::Method | Bypass::Replayed)) {
         key::remove_ignored_query(settings, &mut exchange.outgoing);
     }

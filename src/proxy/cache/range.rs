@@ -9,7 +9,7 @@ use http::header::{HeaderMap, HeaderValue, RANGE};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Requested {
     Whole,
-    Part(Range<usize>),
+    Partial(Range<usize>),
     Unsatisfiable,
 }
 
@@ -59,7 +59,7 @@ fn parse(text: &str, length: usize) -> Option<Requested> {
         }
     };
 
-    Some(if part.is_empty() { Requested::Unsatisfiable } else { Requested::Part(part) })
+    Some(if part.is_empty() { Requested::Unsatisfiable } else { Requested::Partial(part) })
 }
 
 /// Parses a decimal number, saturating at `usize::MAX`.
@@ -76,14 +76,14 @@ mod tests {
 
     #[test]
     fn only_single_valid_range_selects_partial_content() {
-        use Requested::{Part, Unsatisfiable, Whole};
+        use Requested::{Partial, Unsatisfiable, Whole};
         for (text, expected) in [
-            ("bytes=0-0", Part(0..1)),
-            ("Bytes=2-4", Part(2..5)),
-            ("bytes=9-", Part(9..10)),
-            ("bytes=5-99999999999999999999999", Part(5..10)),
-            ("bytes=-3", Part(7..10)),
-            ("bytes=-30", Part(0..10)),
+            ("bytes=0-0", Partial(0..1)),
+            ("Bytes=2-4", Partial(2..5)),
+            ("bytes=9-", Partial(9..10)),
+            ("bytes=5-99999999999999999999999", Partial(5..10)),
+            ("bytes=-3", Partial(7..10)),
+            ("bytes=-30", Partial(0..10)),
             ("bytes=10-", Unsatisfiable),
             ("bytes=10-20", Unsatisfiable),
             ("bytes=-0", Unsatisfiable),

@@ -303,7 +303,7 @@ impl<'r> CacheTransaction<'r> {
 
         let length = source.size_hint().exact().map_or(usize::MAX, |length| length as usize);
         let requested = range::requested(&self.exchange.parts.headers, length);
-        matches!(requested, Requested::Part(part) if part.start >= SLICE_BYTES)
+        matches!(requested, Requested::Partial(part) if part.start >= SLICE_BYTES)
     }
 
     /// Fetches for this request alone. The fetch is cancelled if the client leaves before a

@@ -135,7 +135,7 @@ impl<F: Future<Output = bool>> Future for DrainSignal<F> {
 #[expect(clippy::manual_async_fn)]
 fn drained(
     mut phase: watch::Receiver<TrafficPhase>,
-    hand_over_grace: Duration,
+    hot_restart_grace: Duration,
 ) -> impl Future<Output = bool> {
     async move {
         while *phase.borrow_and_update() == TrafficPhase::Serving {
@@ -147,7 +147,7 @@ fn drained(
         // Wait for a request that may already be in flight, so that its response can announce that
         // the connection closes.
         let is_hot_restart = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
-        Box::pin(sleep(if is_hot_restart { hand_over_grace } else { ACCEPT_GRACE })).await;
+        Box::pin(sleep(if is_hot_restart { hot_restart_grace } else { ACCEPT_GRACE })).await;
         true
     }
 }

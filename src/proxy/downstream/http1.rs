@@ -49,7 +49,7 @@ pub(crate) fn serve<T>(
 where
     T: TunnelEnd + 'static,
 {
-    let grace = service.pipeline.worker.bounds.hand_over_grace;
+    let grace = service.pipeline.worker.bounds.hot_restart_grace;
     let mut drain = DrainSignal::with_hot_restart_grace(phase, grace);
     let mut check = Timer::new(first_check(&service));
     let mut stream = ClientStream::new(stream, service.client.activity.clone());
@@ -369,7 +369,8 @@ fn wait_idle<T>(
 where
     T: AsyncRead + Unpin,
 {
-    let gauge = GaugeGuard::new(&service.pipeline.worker.metrics, |metrics| &metrics.resting);
+    let gauge =
+        GaugeGuard::new(&service.pipeline.worker.metrics, |metrics| &metrics.idle_connections);
     service.client.timer.clear();
 
     poll_fn(move |cx| {

@@ -50,7 +50,7 @@ pub struct Bounds {
     ///
     /// Only a response can announce the close, and a request that races with an unannounced close
     /// is lost. The time is short because the old process no longer receives rule changes.
-    pub hand_over_grace: Duration,
+    pub hot_restart_grace: Duration,
     /// How long a stale cache entry is served without a new fetch after a fetch has failed.
     /// Otherwise every request would wait for the failing target, and add to its load.
     pub stale_after_failure: Duration,
@@ -91,7 +91,7 @@ impl Default for Bounds {
             lingering: Duration::from_secs(30),
             asked: (Duration::from_secs(30), Duration::from_secs(20)),
             drain_spread: Duration::from_secs(60),
-            hand_over_grace: Duration::from_secs(5),
+            hot_restart_grace: Duration::from_secs(5),
             stale_after_failure: Duration::from_secs(2),
         }
     }

@@ -63,7 +63,7 @@ impl AttemptObservation {
     }
 
     /// Records the client and URL path (`client`) for which the target has responded.
-    pub(crate) fn witnessed(&mut self, client: AffectedClient, is_2xx: bool) {
+    pub(crate) fn record_client(&mut self, client: AffectedClient, is_2xx: bool) {
         self.response = Some((client, is_2xx));
         self.attempt.witnessed(client);
     }

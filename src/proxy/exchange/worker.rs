@@ -70,7 +70,7 @@ pub(crate) struct Worker {
     /// Whether the thread is draining, so that connections close after the current response.
     pub(crate) draining: Cell<bool>,
     /// Whether the thread has stopped accepting connections after a hot restart.
-    pub(crate) is_handed_over: Cell<bool>,
+    pub(crate) is_replaced: Cell<bool>,
 }
 
 impl Worker {

@@ -1,5 +1,6 @@
 //! Identifies the client and URL path for which a target fails, and tries such requests at other
-//! targets. In `routing/balance`, `witnesses` and `stuck` then decide whether the target is at fault.
+//! targets. In `routing/balance`, `affected_clients` and `stuck` then decide whether the target is
+//! at fault.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;

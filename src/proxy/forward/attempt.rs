@@ -336,7 +336,7 @@ impl<'r> TargetAttempt<'r> {
         }
         let Some(observation) = &mut self.observation else { return };
 
-        observation.witnessed(affected_clients::of(exchange), head.status().is_success());
+        observation.record_client(affected_clients::of(exchange), head.status().is_success());
         match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
             RequestOutcome::Good => {
                 let rule = &self.route.payload;

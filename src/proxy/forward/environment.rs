@@ -127,7 +127,7 @@ impl Environment for Sender<'_> {
                 is_reachable: relay.is_reachable(),
                 is_reserve: relay.is_detour() && !relay.is_taken(),
                 fails_check: upstream.check.as_ref().is_some_and(|it| it.fails_at(relay, now)),
-                standing: endpoint.learned.paths.availability(
+                availability: endpoint.learned.paths.availability(
                     AffectedRequests::Target,
                     relay.path,
                     now,

@@ -393,7 +393,7 @@ pub(crate) fn pipeline(
         relaying: config.relaying.clone(),
         turn: rand::random_range(0..1 << 16),
         draining: Cell::new(false),
-        is_handed_over: Cell::new(false),
+        is_replaced: Cell::new(false),
     });
 
     Rc::new(Pipeline {
@@ -457,9 +457,9 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
 
     // Record a hot restart, which turns the cache off. Doing so before the end of the grace period
     // would send all of that period's traffic to the targets.
-    let is_handed_over = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
-    pipeline.worker.is_handed_over.set(is_handed_over);
-    pipeline.worker.shedding.is_handed_over.store(is_handed_over, Relaxed);
+    let is_replaced = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
+    pipeline.worker.is_replaced.set(is_replaced);
+    pipeline.worker.shedding.is_handed_over.store(is_replaced, Relaxed);
 }
 
 /// The pause after a failed accept, which may mean that the process has no file descriptors left.

@@ -20,7 +20,7 @@ use crate::sharded::Sharded;
 
 /// Divides the memory limit to give the share that the old process may keep after a hot restart: a
 /// quarter. Above that it ends paused responses, because both processes share the limit.
-const HANDED_OVER_DIVISOR: u64 = 4;
+const HOT_RESTART_DIVISOR: u64 = 4;
 /// The stall duration from which a response is considered paused. A slow client that keeps reading
 /// causes shorter stalls.
 const PAUSED_AFTER: Duration = Duration::from_secs(15);
@@ -106,7 +106,7 @@ impl Stalls {
 
     /// Ends the paused responses of a process that has handed over, if it uses much of its `limit`.
     pub fn make_room_for_successor(&self, used: u64, limit: u64) {
-        if used > limit / HANDED_OVER_DIVISOR {
+        if used > limit / HOT_RESTART_DIVISOR {
             while self.end_longest(PAUSED_AFTER) {}
         }
     }

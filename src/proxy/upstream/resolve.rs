@@ -389,32 +389,32 @@ mod tests {
     }
 
     #[derive(Clone, Copy)]
-    enum Answer {
+    enum DnsReply {
         Found,
         Unknown,
         Failure,
     }
 
     thread_local! {
-        static ANSWERS: RefCell<Vec<Answer>> = const { RefCell::new(Vec::new()) };
+        static ANSWERS: RefCell<Vec<DnsReply>> = const { RefCell::new(Vec::new()) };
     }
 
     /// A resolver that gives these answers, and then repeats the last one.
-    fn answering(answers: &[Answer]) -> Resolver {
+    fn answering(answers: &[DnsReply]) -> Resolver {
         ANSWERS.set(answers.to_vec());
         Resolver::new(Arc::default()).asking(|_| {
             let next =
                 ANSWERS.with_borrow_mut(|all| if all.len() > 1 { all.remove(0) } else { all[0] });
             Box::pin(std::future::ready(match next {
-                Answer::Found => Ok(vec![IpAddr::from([192, 0, 2, 1])]),
-                Answer::Unknown => Err(io::Error::other("Name or service not known")),
-                Answer::Failure => Err(io::Error::other("Temporary failure in name resolution")),
+                DnsReply::Found => Ok(vec![IpAddr::from([192, 0, 2, 1])]),
+                DnsReply::Unknown => Err(io::Error::other("Name or service not known")),
+                DnsReply::Failure => Err(io::Error::other("Temporary failure in name resolution")),
             }))
         })
     }
 
     /// Whether a target still gets an address a minute after its name was first resolved.
-    async fn is_used_after(answers: &[Answer], to: Endpoint) -> bool {
+    async fn is_used_after(answers: &[DnsReply], to: Endpoint) -> bool {
         let resolver = answering(answers);
         on_one_thread(async {
             resolver.look_up(&to.replica.as_ref().unwrap().name, MAX_FRESH_AGE).await.unwrap();
@@ -426,7 +426,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn address_of_removed_name_needs_verified_certificate() {
-        let removed = [Answer::Found, Answer::Unknown];
+        let removed = [DnsReply::Found, DnsReply::Unknown];
         let verified = || Endpoint::for_test(Scheme::Https, "shop.test", 443);
         let mut unverified = verified();
         unverified.trust = Some(TargetTrust::Any);
@@ -439,7 +439,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn address_survives_outage_and_one_wrong_answer() {
-        use Answer::{Failure, Found, Unknown};
+        use DnsReply::{Failure, Found, Unknown};
         for answers in
             [[Found, Failure, Failure], [Found, Unknown, Found], [Found, Unknown, Failure]]
         {
@@ -449,7 +449,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn removed_name_returns_without_requests() {
-        use Answer::{Failure, Found, Unknown};
+        use DnsReply::{Failure, Found, Unknown};
         let resolver = answering(&[Found, Unknown, Unknown, Failure, Found]);
         let name = name("shop.test");
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_routing::path_health::{
-    AffectedRequests, Blockage, ForwardingPath, PathFailure, PathHealth, PathStanding,
+    AffectedRequests, Blockage, ForwardingPath, PathAvailability, PathFailure, PathHealth,
 };
 
 /// Which paths reach one target.
@@ -47,9 +47,9 @@ impl TargetPaths {
         subject: AffectedRequests,
         path: ForwardingPath,
         now: Moment,
-    ) -> PathStanding {
+    ) -> PathAvailability {
         if !self.has_failures() {
-            return PathStanding::Clear;
+            return PathAvailability::Clear;
         }
         self.health.locked().availability(subject, path, now)
     }

@@ -64,7 +64,7 @@ pub struct Attempt {
     /// Whether the rule has other targets.
     has_choice: bool,
     /// The client that receives the response, and the path that it requested.
-    pub(crate) witness: Option<AffectedClient>,
+    pub(crate) client: Option<AffectedClient>,
     /// Whether the attempt is sampled for the rule's distribution of service times.
     is_measured: bool,
     /// Whether another attempt answered the request first. If so, this attempt's time is recorded
@@ -108,7 +108,7 @@ impl Attempt {
     /// Records which client receives the response, so that an error can be attributed to that
     /// client.
     pub fn witnessed(&mut self, client: AffectedClient) {
-        self.witness = Some(client);
+        self.client = Some(client);
     }
 
     /// Whether the caller should measure the duration of the response body.

@@ -8,7 +8,7 @@ use tradewind_model::moment::Moment;
 
 use super::failure::SendFailure;
 use crate::balance::levels::Level;
-use crate::path_health::{ForwardingPath, PathStanding};
+use crate::path_health::{ForwardingPath, PathAvailability};
 
 /// The state of a node as one request sees it. Targets are indexes in the rule's list, which has an entry
 /// for each replica. No method blocks.
@@ -126,5 +126,5 @@ pub struct RelayCandidate {
     /// Whether the target fails the rule's health check at the relay.
     pub fails_check: bool,
     /// Whether earlier requests have reached the target through the relay.
-    pub standing: PathStanding,
+    pub availability: PathAvailability,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::environment::{Environment, PlanVerdict, RelayCandidate};
 use super::failure::{Blame, FailureCause, SendFailure};
 use super::step::PathStep;
-use crate::path_health::{ForwardingPath, PathStanding};
+use crate::path_health::{ForwardingPath, PathAvailability};
 
 /// After this many relays have failed or refused, only detours are tried. This bounds how long a
 /// request waits for a region that is down.
@@ -102,7 +102,7 @@ impl RelayChoice {
         // Use the thread's preferred relay if it is due for a trial. Only a request can show that
         // it reaches the target again.
         let usual = candidates.first()?;
-        if matches!(usual.standing, PathStanding::DueForTrial(_))
+        if matches!(usual.availability, PathAvailability::DueForTrial(_))
             && !usual.fails_check
             && self.may_try(usual)
         {
@@ -110,7 +110,7 @@ impl RelayChoice {
         }
 
         let left = candidates.iter().filter(|relay| self.may_try(relay));
-        left.min_by_key(|it| (!it.is_reachable, it.fails_check, it.is_reserve, it.standing))
+        left.min_by_key(|it| (!it.is_reachable, it.fails_check, it.is_reserve, it.availability))
     }
 
     /// Whether the relays have not been tried yet, and one of them may reach the target.
@@ -213,7 +213,7 @@ impl RelayChoice {
 
 /// Whether a relay is in use, and has not just failed to connect to the target.
 fn may_connect(relay: &RelayCandidate) -> bool {
-    relay.is_reachable && !relay.is_reserve && !relay.standing.is_avoided()
+    relay.is_reachable && !relay.is_reserve && !relay.availability.is_avoided()
 }
 
 /// Blames the target for what relays have reported, because no relay is left that might disagree.

@@ -362,7 +362,7 @@ fn assert_sessions_keep_their_targets(count: usize, requests: usize) {
 
     listed[5]["leaving"] = json!(true);
     apply(&fleet, &listed);
-    assert_eq!(browse(&mut browsers), 0, "a leaving target loses no visitor");
+    assert_eq!(browse(&mut browsers), 0, "a leaving target loses no client");
     let mut newcomers = vec![Browser::default(); 30];
     browse(&mut newcomers);
     assert!(newcomers.iter().all(|one| one.port != targets[0].address.port()));

@@ -252,8 +252,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> ServedHttp2Connection<T> {
             // Refuse streams that arrive late after a hot restart, because the rules of this
             // process may be outdated. h2 itself accepts streams until the client confirms the
             // GOAWAY.
-            let grace = pipeline.worker.bounds.hand_over_grace.saturating_sub(ACCEPT_GRACE);
-            if pipeline.worker.is_handed_over.get()
+            let grace = pipeline.worker.bounds.hot_restart_grace.saturating_sub(ACCEPT_GRACE);
+            if pipeline.worker.is_replaced.get()
                 && self.gone_away.is_some_and(|at| at.elapsed() > grace)
             {
                 respond.send_reset(Reason::REFUSED_STREAM);

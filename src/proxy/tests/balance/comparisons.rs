@@ -138,7 +138,7 @@ fn sticky_session_returns_to_recovered_primary() {
         let cookie = field(&response, "set-cookie").unwrap().split(';').next().unwrap();
         let request =
             format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncookie: {cookie}\r\n\r\n");
-        eventually("the visitor is back", || pair.primary.has_sent(&pair.node.raw(&request)));
+        eventually("the client is back", || pair.primary.has_sent(&pair.node.raw(&request)));
     }
 }
 

@@ -99,7 +99,7 @@ fn cookie_requests_skip_stale_entry_they_cannot_refresh() {
     );
     proxy.await_in_flight(0);
     assert_eq!(proxy.hit("GET /", COOKIE).text(), "old");
-    proxy.target.next().respond(200, FRESH, "for one visitor");
+    proxy.target.next().respond(200, FRESH, "for one client");
     proxy.await_in_flight(0);
     assert_eq!(proxy.miss("GET /", COOKIE, FRESH, "new").text(), "new");
     assert_eq!(proxy.hit("GET /", "").text(), "old");

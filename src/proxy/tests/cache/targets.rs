@@ -26,7 +26,7 @@ fn sticky_cookie_does_not_prevent_caching() {
     let pending = proxy.target.next();
     assert_eq!(pending.field("cookie"), None);
     pending.respond(200, &format!("{FRESH}vary: cookie\r\n"), "page");
-    assert_eq!(client.reply().field("set-cookie"), None, "the visitor has stayed");
+    assert_eq!(client.reply().field("set-cookie"), None, "the client has stayed");
     for headers in [&header, ""] {
         assert_eq!(proxy.hit("GET /", headers).text(), "page");
     }

@@ -20,7 +20,7 @@ use crate::tests::test_proxy::{
 
 /// Bounds with a grace period that does not end during a test.
 pub(crate) fn long_hot_restart_grace() -> Bounds {
-    Bounds { hand_over_grace: TEST_TIMEOUT * 10, ..Bounds::default() }
+    Bounds { hot_restart_grace: TEST_TIMEOUT * 10, ..Bounds::default() }
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn idle_connection_serves_one_more_request_after_hot_restart() {
 #[test]
 fn idle_connection_is_closed_after_hot_restart_grace_period() {
     let origin = Origin::start(ok);
-    let bounds = Bounds { hand_over_grace: ACCEPT_GRACE * 2, ..Bounds::default() };
+    let bounds = Bounds { hot_restart_grace: ACCEPT_GRACE * 2, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     let client = idle_connection(&proxy);
     let draining = proxy.hot_restart();
@@ -96,7 +96,7 @@ fn idle_connection_is_closed_after_hot_restart_grace_period() {
 
 #[tokio::test(start_paused = true)]
 async fn hot_restart_has_longer_grace_period_than_shutdown() {
-    let longer = Bounds::default().hand_over_grace;
+    let longer = Bounds::default().hot_restart_grace;
     for (cause, grace) in [(DrainCause::HandOver, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
         let (phase, watched) = watch::channel(TrafficPhase::Serving);
         let signal = DrainSignal::with_hot_restart_grace(watched, longer);

@@ -18,8 +18,8 @@ fn start_proxy(origin: &Origin) -> TestProxy {
 }
 
 fn wait_for_idle(proxy: &TestProxy, count: i64) {
-    let resting = || proxy.metrics.resting.get() == count;
-    eventually(&format!("{count} connections rest"), resting);
+    let are_idle = || proxy.metrics.idle_connections.get() == count;
+    eventually(&format!("{count} connections are idle"), are_idle);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn connection_with_running_request_is_not_idle() {
     client.write_all(ASK).unwrap();
     origin.next();
     std::thread::sleep(SHORT * 4);
-    assert_eq!(proxy.metrics.resting.get(), 0);
+    assert_eq!(proxy.metrics.idle_connections.get(), 0);
     assert_eq!(proxy.metrics.in_flight.get(), 1);
 }
 
@@ -87,7 +87,7 @@ fn unread_upload_is_never_parsed_as_request() {
     assert!(read_until(&mut client, "\r\n\r\nok").is_some(), "answered before it is whole");
     origin.next();
     std::thread::sleep(SHORT * 4);
-    assert_eq!(proxy.metrics.resting.get(), 0, "its body is not over");
+    assert_eq!(proxy.metrics.idle_connections.get(), 0, "its body is not over");
 
     // The proxy may have closed the connection by now.
     let _ = client.write_all(b"GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n");
@@ -198,7 +198,7 @@ fn idle_connection_is_closed_after_timeout() {
     }
     assert!(begun.elapsed() < TEST_TIMEOUT);
     eventually("all are gone", || proxy.metrics.connections.get() == 0);
-    assert_eq!(proxy.metrics.resting.get(), 0);
+    assert_eq!(proxy.metrics.idle_connections.get(), 0);
 }
 
 #[test]

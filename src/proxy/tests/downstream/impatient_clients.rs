@@ -71,7 +71,7 @@ fn burst_of_cancelled_requests_keeps_http2_connection_open() {
 #[test]
 fn streams_are_refused_after_hot_restart_grace_period() {
     let origin = Origin::start(ok);
-    let bounds = Bounds { hand_over_grace: Duration::ZERO, ..Bounds::default() };
+    let bounds = Bounds { hot_restart_grace: Duration::ZERO, ..Bounds::default() };
     let proxy = TestProxy::within(forward(&[origin.address]), bounds);
     let (mut client, mut stream) = (connect(&proxy), 1);
     client.write_all(&request(stream)).unwrap();

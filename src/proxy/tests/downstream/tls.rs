@@ -504,7 +504,7 @@ fn idle_tls_connection_is_reusable_after_freeing_its_buffers() {
     for _ in 0..2 {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n").unwrap();
         assert!(read_until(&mut stream, "\r\n\r\nok").is_some());
-        eventually("it rests", || proxy.metrics.resting.get() == 1);
+        eventually("it rests", || proxy.metrics.idle_connections.get() == 1);
     }
     block_on(proxy.drain(TEST_TIMEOUT));
     assert_eq!(stream.read(&mut [0; 1]).unwrap(), 0, "an end that was said, not a cut");

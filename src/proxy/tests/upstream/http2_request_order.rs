@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::Request;
 use tradewind_model::rule::Scheme;
 
-use super::refused_streams::{DATA, Part, SETTINGS, answer, frame, next_part};
+use super::refused_streams::{DATA, RequestFrame, SETTINGS, answer, frame, next_request_frame};
 use crate::tests::downstream::http2::{ask, connect, get};
 use crate::tests::test_proxy::{TEST_TIMEOUT, TestProxy, block_on, forward_by, status};
 
@@ -44,7 +44,7 @@ fn serve(mut stream: TcpStream, connection: usize, told: &Sender<Seen>) -> Optio
     stream.read_exact(&mut [0; 24]).ok()?;
     stream.write_all(&frame(SETTINGS, 0, 0, &[])).ok()?;
     loop {
-        let Part { kind, ends, stream: id, .. } = next_part(&mut stream)?;
+        let RequestFrame { kind, ends, stream: id, .. } = next_request_frame(&mut stream)?;
         told.send(Seen { connection, stream: id, kind, ends }).ok()?;
         if ends {
             answer(&mut stream, id)?;

@@ -24,7 +24,7 @@ use crate::transport::buffers::Buffers;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Reaction {
     /// Says `ok`.
-    Answer,
+    Reply,
     /// Closes the connection gracefully: the request was above the last stream (RFC 9113, section
     /// 6.8).
     Leave,
@@ -85,7 +85,7 @@ fn serve(
     stream.write_all(&frame(WINDOW, 0, 0, &(1u32 << 20).to_be_bytes())).ok()?;
     let (mut requests, mut body, mut reaction) = (0, Vec::new(), None);
     loop {
-        let Part { kind, ends, stream: id, data } = next_part(&mut stream)?;
+        let RequestFrame { kind, ends, stream: id, data } = next_request_frame(&mut stream)?;
         if kind == DATA {
             body.extend_from_slice(&data);
         } else {
@@ -95,7 +95,7 @@ fn serve(
         if reaction.is_none() && (ends || !whole) {
             reaction = Some(react(requests));
             // Record the request first, because the test continues as soon as the proxy sees the reaction.
-            if reaction != Some(Reaction::Answer) {
+            if reaction != Some(Reaction::Reply) {
                 tell(reaction?, body.clone());
             }
             match reaction {
@@ -118,15 +118,15 @@ fn serve(
                 return None;
             }
         }
-        if ends && reaction == Some(Reaction::Answer) {
-            tell(Reaction::Answer, body.clone());
+        if ends && reaction == Some(Reaction::Reply) {
+            tell(Reaction::Reply, body.clone());
             answer(&mut stream, id)?;
         }
     }
 }
 
 /// A frame of a request: its head, or a piece of its body.
-pub(crate) struct Part {
+pub(crate) struct RequestFrame {
     pub(crate) kind: u8,
     /// Whether it is the last of its request.
     pub(crate) ends: bool,
@@ -134,8 +134,8 @@ pub(crate) struct Part {
     pub(crate) data: Vec<u8>,
 }
 
-/// The next part of any request; what the connection itself asks is answered meanwhile.
-pub(crate) fn next_part(connection: &mut TcpStream) -> Option<Part> {
+/// The next frame of any request; what the connection itself asks is answered meanwhile.
+pub(crate) fn next_request_frame(connection: &mut TcpStream) -> Option<RequestFrame> {
     loop {
         let mut head = [0; 9];
         connection.read_exact(&mut head).ok()?;
@@ -147,7 +147,7 @@ pub(crate) fn next_part(connection: &mut TcpStream) -> Option<Part> {
             SETTINGS if !ends => connection.write_all(&frame(SETTINGS, 1, 0, &[])).ok()?,
             PING if !ends => connection.write_all(&frame(PING, 1, 0, &data)).ok()?,
             HEADERS | DATA => {
-                return Some(Part { kind, ends, stream: u32::from_be_bytes(stream), data });
+                return Some(RequestFrame { kind, ends, stream: u32::from_be_bytes(stream), data });
             }
             _ => {}
         }
@@ -194,7 +194,7 @@ fn unprocessed_request_is_resent_after_goaway() {
     let target = Target::start(
         true,
         |_, request| {
-            if request == 1 { Reaction::Answer } else { Reaction::Leave }
+            if request == 1 { Reaction::Reply } else { Reaction::Leave }
         },
     );
     let proxy = TestProxy::start(target.rule());
@@ -207,7 +207,7 @@ fn unprocessed_request_is_resent_after_goaway() {
     let mut left = 0;
     for number in 0..8 {
         let (mut reaction, mut body) = (Reaction::Leave, Vec::new());
-        while reaction != Reaction::Answer {
+        while reaction != Reaction::Reply {
             (_, reaction, body) = target.next();
             left += usize::from(reaction == Reaction::Leave);
         }
@@ -221,13 +221,12 @@ fn unprocessed_request_is_resent_after_goaway() {
 
 #[test]
 fn refused_stream_is_replayed_while_client_still_uploads() {
-    let target =
-        Target::start(
-            false,
-            |_, request| {
-                if request < 3 { Reaction::Refuse } else { Reaction::Answer }
-            },
-        );
+    let target = Target::start(
+        false,
+        |_, request| {
+            if request < 3 { Reaction::Refuse } else { Reaction::Reply }
+        },
+    );
     let proxy = TestProxy::start(target.rule());
     let mut client = proxy.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
@@ -238,7 +237,7 @@ fn refused_stream_is_replayed_while_client_still_uploads() {
     client.write_all(b"5\r\n more\r\n0\r\n\r\n").unwrap();
     let answer = read_all(&mut client);
     assert_eq!(status(&answer), 200, "{answer}");
-    assert_eq!(target.next(), (0, Reaction::Answer, b"half more".to_vec()));
+    assert_eq!(target.next(), (0, Reaction::Reply, b"half more".to_vec()));
     assert_blameless(&proxy);
 }
 
@@ -282,7 +281,7 @@ fn large_upload_is_resent_after_goaway_within_buffer_budget() {
     let target =
         Target::start(
             true,
-            |connection, _| if connection < 2 { Reaction::Leave } else { Reaction::Answer },
+            |connection, _| if connection < 2 { Reaction::Leave } else { Reaction::Reply },
         );
     let shedding = Arc::new(Shedding::beyond(10, Buffers::of(BUDGET)));
     let proxy =
@@ -314,7 +313,7 @@ fn large_upload_is_not_resent_if_refused_or_possibly_processed() {
 #[test]
 fn fails_over_when_target_refuses_every_stream() {
     let ill = Target::start(true, |_, _| Reaction::Refuse);
-    let well = Target::start(true, |_, _| Reaction::Answer);
+    let well = Target::start(true, |_, _| Reaction::Reply);
     let mut rule = forward_by(Scheme::H2c, &[ill.address, well.address]);
     rule.balance = Balance::First;
     let proxy = TestProxy::start(rule);

@@ -120,7 +120,7 @@ impl TargetCell {
     fn count_error(&self, health: &PassiveHealth, now: Moment) {
         let shared = &self.address.health;
         health.errors.add(true, now);
-        health.troubled.store(now);
+        health.last_error.store(now);
 
         if !std::ptr::eq(health, shared) && health.errors.share(now).certain == 0.0 {
             shared.errors.add(true, now);
@@ -162,9 +162,9 @@ impl TargetCell {
         // Decide whether the target should get frequent trials once it is ejected. Trials cost
         // failed requests, so this is worthwhile only if no other target of the locality has taken
         // over, or if they are a tiny share of the rule's requests.
-        let name_troubled = self.name().map(|name| selector.cells().of(name).last_error());
-        let troubled = name_troubled.into_iter().fold(health.troubled.load(), Moment::min);
-        let has_sibling = at.locality.is_some_and(|it| selector.region_has_worked(it, troubled));
+        let last_name_error = self.name().map(|name| selector.cells().of(name).last_error());
+        let last_error = last_name_error.into_iter().fold(health.last_error.load(), Moment::min);
+        let has_sibling = at.locality.is_some_and(|it| selector.region_has_worked(it, last_error));
         let had_worked = !health.ejection.has_failures();
         let is_urgent = !has_sibling || selector.is_busy();
 
@@ -183,7 +183,7 @@ impl TargetCell {
         let pay = || *is_paid;
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
         let failure =
-            FailedRequest { fault, outlier, unit, affected_client: attempt.witness, pay: &pay };
+            FailedRequest { fault, outlier, unit, affected_client: attempt.client, pay: &pay };
 
         // Count the failure towards an ejection for this rule.
         let name = self.name();

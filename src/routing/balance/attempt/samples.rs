@@ -115,7 +115,7 @@ impl TargetCell {
         let hang = self.hang_in(locality, now);
         let ejected = self.healths().find(|health| health.ejection.is_half_open(now));
         if let Some(locality) = locality {
-            let out_since = hang.or(ejected.map(|health| health.troubled.load()));
+            let out_since = hang.or(ejected.map(|health| health.last_error.load()));
             if out_since.is_some_and(|since| locality.worked.load() < since) {
                 // The whole locality has recovered from an outage, so its samples are obsolete.
                 locality.forget(of.begun);

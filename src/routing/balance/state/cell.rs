@@ -72,7 +72,7 @@ impl TargetCell {
     pub(crate) fn with_own_health(&self, now: Moment) -> TargetCell {
         let shared = &self.address.health;
         let own = PassiveHealth::default();
-        own.troubled.store(now);
+        own.last_error.store(now);
         own.ejection.end_slow_start();
         own.restarted.store(shared.restarted.load());
         own.worked.store(shared.worked.load());
@@ -157,7 +157,7 @@ impl TargetCell {
 
     /// Whether a failing health check has begun to pass again since the target's last error.
     pub(crate) fn has_recovered(&self) -> bool {
-        self.address.recovered.load() > self.health().troubled.load()
+        self.address.recovered.load() > self.health().last_error.load()
     }
 
     /// Estimates the target from its own mean latency over all rules.
@@ -242,12 +242,12 @@ impl TargetCell {
 
     /// When a request last ended in an error.
     pub(crate) fn last_error(&self) -> Moment {
-        self.health().troubled.load().max(self.address.health.troubled.load())
+        self.health().last_error.load().max(self.address.health.last_error.load())
     }
 
     /// Whether the target has had an error or a hang within `TTL`.
     pub(crate) fn was_unhealthy(&self, now: Moment) -> bool {
-        let mut moments = self.healths().flat_map(|health| [&health.troubled, &health.restarted]);
+        let mut moments = self.healths().flat_map(|health| [&health.last_error, &health.restarted]);
         moments.any(|moment| moment.age_ms(now) < millis(TTL))
     }
 

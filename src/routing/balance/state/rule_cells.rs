@@ -72,7 +72,7 @@ fn needed(cells: &[TargetCell], now: Moment) -> Vec<TargetCell> {
         let health = cell.health();
         !cell.has_recovered()
             && !health.is_at_rest(now)
-            && health.troubled.age_ms(now) < CELL_TTL_MS
+            && health.last_error.age_ms(now) < CELL_TTL_MS
     };
     cells.iter().filter(is_needed).map(TargetCell::share).collect()
 }

@@ -419,7 +419,7 @@ impl Environment for Node<'_> {
                 fails_check: self.paths[target]
                     .availability(AffectedRequests::Check(0), path, now)
                     .is_avoided(),
-                standing: self.paths[target].availability(AffectedRequests::Target, path, now),
+                availability: self.paths[target].availability(AffectedRequests::Target, path, now),
             });
         }
         candidates.sort_by_key(|it| !it.is_reachable);

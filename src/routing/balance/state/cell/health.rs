@@ -23,7 +23,7 @@ pub(crate) struct PassiveHealth {
     /// The recent share of requests that failed or were refused, such as with a status 4xx.
     pub(crate) errors: RecentErrors,
     /// When a request last ended in an error.
-    pub(crate) troubled: SharedMoment,
+    pub(crate) last_error: SharedMoment,
     /// Whether the last failure happened in the response body. If so, a good response head does not
     /// show that the target works.
     pub(crate) fails_late: AtomicBool,
@@ -141,7 +141,7 @@ impl PassiveHealth {
                 && self.unanswered.is_empty()
         };
 
-        let quiet_ms = self.troubled.age_ms(now);
+        let quiet_ms = self.last_error.age_ms(now);
         quiet_ms > REST_MS && is_well()
     }
 }

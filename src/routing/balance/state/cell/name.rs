@@ -95,7 +95,7 @@ impl PassiveHealth {
         }
 
         self.failed_replicas.fetch_add(had_worked.into(), Relaxed);
-        self.troubled.store(now);
+        self.last_error.store(now);
 
         let ejected = self.ejection.failed(failure, now)?;
         Some(Ejected { is_of_name: true, ..ejected })

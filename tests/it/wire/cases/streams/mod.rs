@@ -18,9 +18,9 @@ pub fn cases() -> Vec<Case> {
         .collect()
 }
 
-type Line = [(&'static str, String); 4];
+type PseudoHeaders = [(&'static str, String); 4];
 
-fn line(name: &str, method: &'static str) -> Line {
+fn pseudo_headers(name: &str, method: &'static str) -> PseudoHeaders {
     [
         (":method", method.into()),
         (":scheme", "http".into()),
@@ -33,7 +33,7 @@ fn head(flags: u8, stream: u32, fields: &[(&str, &str)]) -> Vec<u8> {
     frame(HEADERS, flags | END_HEADERS, stream, &block(fields))
 }
 
-/// A request's head with more fields behind its line.
+/// A request's head with more fields after its pseudo-headers.
 fn request(
     name: &str,
     method: &'static str,
@@ -41,9 +41,9 @@ fn request(
     stream: u32,
     more: &[(&str, &str)],
 ) -> Vec<u8> {
-    let line = line(name, method);
+    let pseudo = pseudo_headers(name, method);
     let mut fields: Vec<(&str, &str)> =
-        line.iter().map(|(key, value)| (*key, &value[..])).collect();
+        pseudo.iter().map(|(key, value)| (*key, &value[..])).collect();
     fields.extend_from_slice(more);
     head(flags, stream, &fields)
 }
