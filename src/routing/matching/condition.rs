@@ -80,11 +80,6 @@ impl Conditions {
     pub fn are_met_by(&self, request: &MatchInput<'_>) -> bool {
         self.0.iter().any(|condition| condition.holds(request))
     }
-
-    /// Whether there are no alternatives.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
 }
 
 impl Condition {
