@@ -1,9 +1,9 @@
 //! The pools that a token may add to and use, and the named ports that its rules may have.
 //!
 //! Pools and ports are stored among the token's hosts, with a prefix such as `pool:` that no valid
-//! host has. Read as hosts, these entries match nothing and so grant nothing. As hosts, they are
-//! also covered by the signatures on writes at nodes. Hosts are validated when a token is issued, so
-//! an entry cannot be passed off as one.
+//! host has. Read as hosts, these entries match nothing and so grant nothing, but they are still
+//! covered by the signatures on writes at nodes. Hosts are validated when a token is issued, so no
+//! host can be mistaken for such an entry.
 
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::ports::is_port_name;
