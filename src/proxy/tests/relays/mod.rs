@@ -1,6 +1,7 @@
 //! Requests that go over another node: a relay, or a parent of the cache.
 
 mod balancer;
+mod confirmations;
 pub(super) mod detours;
 pub(super) mod health;
 pub(super) mod parents;
