@@ -234,9 +234,7 @@ impl RelayDirectory {
         match result {
             Ok(ProbeAnswer { node, is_draining }) => {
                 entry.health.probe_succeeded(now);
-                if let Some(is_draining) = is_draining {
-                    entry.health.set_draining(is_draining);
-                }
+                entry.health.set_draining(is_draining);
                 if entry.source != RelaySource::Listed {
                     entry.node = Some(node);
                     entry.source = RelaySource::Remembered;

@@ -166,7 +166,7 @@ impl DetourSimulation {
             Probe::Direct(id) => {
                 let node = NodeId::parse(&self.directory.name(&id)).unwrap();
                 round_trip.into_iter().for_each(|time| self.directory.measured(&id, time));
-                let is_draining = Some(self.drained.contains(&&*id.region));
+                let is_draining = self.drained.contains(&&*id.region);
                 let answer = round_trip.map(|_| ProbeAnswer { node, is_draining });
                 self.directory.probed(&id, answer, now);
                 self.detours.update(&mut self.directory, now);

@@ -32,7 +32,7 @@ impl Node {
             in_use: None,
             probes: 0,
         };
-        running.for_each(|number| node.start(number, Some(false)));
+        running.for_each(|number| node.start(number, false));
         node
     }
 
@@ -45,7 +45,7 @@ impl Node {
         node
     }
 
-    fn start(&mut self, number: u16, is_draining: Option<bool>) {
+    fn start(&mut self, number: u16, is_draining: bool) {
         self.running.insert(id(number), ProbeAnswer { node: relay(number).node, is_draining });
     }
 
@@ -124,7 +124,7 @@ fn unreachable_relay_is_kept_until_orchestrator_unlists_it() {
         node.pass(10);
         node.skip(7 * DAY);
         assert_eq!(node.states(), [(1, Unreachable)]);
-        node.start(1, Some(false));
+        node.start(1, false);
         node.pass(30);
         assert_eq!(node.states(), [(1, Serving)]);
     }
@@ -205,7 +205,7 @@ fn dead_relays_do_not_evict_working_relay() {
         assert!(node.states().contains(&(50, Serving)));
         assert!(node.states().len() <= 2 * limits::RELAYS_PER_REGION);
     }
-    node.start(60, Some(false));
+    node.start(60, false);
     node.hint(60..61);
     node.pass(1);
     assert!(node.states().contains(&(60, Serving)));
@@ -219,7 +219,7 @@ fn dead_relays_do_not_evict_working_relay() {
 #[test]
 fn newly_listed_relays_replace_old_ones() {
     let mut node = Node::knowing(1..9);
-    (11..19).for_each(|number| node.start(number, Some(false)));
+    (11..19).for_each(|number| node.start(number, false));
     node.list(listed(11..19));
     node.pass(6);
     assert_eq!(node.states(), (11..19).map(|number| (number, Serving)).collect::<Vec<_>>());
@@ -275,7 +275,7 @@ fn failed_relay_returns_only_after_successful_probe() {
         node.pass(1);
         assert_eq!(node.states(), [(1, Unreachable), (2, Serving)]);
     }
-    node.start(1, Some(false));
+    node.start(1, false);
     node.pass(30);
     assert_eq!(node.states(), [(1, Serving), (2, Serving)]);
 }
@@ -286,10 +286,10 @@ fn probes_every_two_seconds_when_region_has_no_usable_relay() {
     node.in_use = Some(2);
     node.stop(1);
     node.pass(600);
-    node.start(2, Some(true));
+    node.start(2, true);
     node.pass(2);
     assert_eq!(node.states(), [(1, Unreachable), (2, Draining)]);
-    node.start(1, Some(false));
+    node.start(1, false);
     node.pass(2);
     assert_eq!(node.states(), [(1, Serving), (2, Draining)]);
 }
@@ -332,8 +332,7 @@ fn only_active_relays_are_probed_frequently() {
 fn relay_drain_state_follows_latest_update() {
     let draining = || RelayList { draining: vec![relay(1).node, relay(2).node], ..listed(1..3) };
     let mut node = Node::knowing(1..3);
-    // A relay of an earlier release, whose answers do not say.
-    node.start(2, None);
+    node.start(2, true);
     node.list(draining());
     assert_eq!(node.states(), [(1, Draining), (2, Draining)]);
     node.pass(60);

@@ -29,6 +29,6 @@ pub enum ProbeSize {
 pub struct ProbeAnswer {
     /// The node name in the relay's certificate.
     pub node: NodeId,
-    /// Whether the relay is draining. `None` if its release does not report this.
-    pub is_draining: Option<bool>,
+    /// Whether the relay is draining.
+    pub is_draining: bool,
 }

@@ -201,7 +201,7 @@ impl ParentTable {
         let is_draining = match result {
             Ok(answer) => {
                 parent.note_answer(now);
-                Ok(answer.is_draining == Some(true))
+                Ok(answer.is_draining)
             }
             // Keep using a parent that has answered other requests since the probe began. It is
             // only busy, and avoiding it would move its load to the targets.

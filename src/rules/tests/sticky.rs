@@ -17,7 +17,8 @@ fn address(port: u16, via: Option<&str>) -> TargetAddress {
 }
 
 fn values(cluster: Option<u8>, addresses: &[TargetAddress]) -> CookieValues {
-    CookieValues::new(&CookieKey::of(cluster.map(|byte| ClusterId([byte; 32]))), addresses.iter())
+    let key = CookieKey::of(cluster.map(|byte| ClusterId([byte; 32])));
+    CookieValues::new(&key, addresses.iter().map(|address| (address, None)))
 }
 
 fn settings(max_age: Option<Duration>) -> Sticky {
@@ -25,11 +26,12 @@ fn settings(max_age: Option<Duration>) -> Sticky {
 }
 
 fn value(values: &CookieValues, index: usize) -> String {
-    values.set_cookie(&settings(None), index, false, WallTime(0))[3..27].to_owned()
+    values.set_cookie(&settings(None), index, values.tag(index), false, WallTime(0))[3..27]
+        .to_owned()
 }
 
 fn read(values: &CookieValues, cookies: &[&str], is_usable: fn(usize) -> bool) -> Visit {
-    values.read(cookies.iter().map(|cookie| cookie.as_bytes()), is_usable)
+    values.read(cookies.iter().map(|cookie| cookie.as_bytes()), is_usable).0
 }
 
 #[test]
@@ -59,7 +61,8 @@ fn first_usable_sticky_cookie_selects_target() {
 #[test]
 fn sticky_cookie_is_renewed_after_half_its_max_age() {
     let (values, hour) = (values(None, &[address(80, None)]), Duration::from_hours(1));
-    let header = values.set_cookie(&settings(Some(hour)), 0, true, WallTime(7_000_500));
+    let header =
+        values.set_cookie(&settings(Some(hour)), 0, values.tag(0), true, WallTime(7_000_500));
     let (cookie, attributes) = header[3..].split_once("; ").unwrap();
     assert_eq!(attributes, "Max-Age=3600; Path=/; HttpOnly; SameSite=Lax; Secure");
     let visit = read(&values, &[cookie], |_| true);
