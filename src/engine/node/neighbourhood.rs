@@ -9,10 +9,9 @@
 //! This module only decides, and sends nothing. Invariant: there are at most `limits::NEIGHBOURS`
 //! neighbours and `limits::PASSIVE_VIEW` candidates.
 
-mod carriers;
 mod choice;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -53,8 +52,6 @@ pub(super) struct Neighbourhood {
     /// When each unanswered request for a neighbour list was sent.
     asking: BTreeMap<PeerAddr, Moment>,
     unverified: UnverifiedAddresses,
-    /// Neighbours and candidates whose release does not support purges.
-    without_purges: BTreeSet<PeerAddr>,
     explore_at: Moment,
     explore_wait: Duration,
     redraw_at: Moment,
@@ -121,7 +118,6 @@ impl Neighbourhood {
             passive,
             asking: BTreeMap::new(),
             unverified: UnverifiedAddresses::default(),
-            without_purges: BTreeSet::new(),
             explore_at: now,
             bootstrapped_at: None,
             turnover: Turnover::default(),
@@ -424,7 +420,6 @@ impl Neighbourhood {
             self.drop_silent(now);
             self.fill_near(near, now);
             self.fill_far(far, now, rng);
-            self.fill_carriers(far, now, rng);
         }
 
         if now < self.explore_at {

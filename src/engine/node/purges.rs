@@ -112,10 +112,9 @@ impl Engine {
         }
     }
 
-    /// Records the hash of purge positions in a peer's digest or reply. `hash` is `None` if the
-    /// peer's release has no cache.
+    /// Records the hash of purge positions in a peer's digest or reply. `hash` is `None` for a
+    /// peer that implements only the minimal protocol.
     pub(super) fn purges_stated(&mut self, peer: PeerAddr, hash: Option<u64>, now: Moment) {
-        self.neighbourhood.note_carrier(peer, hash.is_some());
         let Some(hash) = hash else { return };
         self.purges.has_met_peer = true;
         if self.purges.peers.stated(peer, hash, now) {

@@ -20,8 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The progress of one receiver through the purge logs.
 #[derive(Clone, Debug, Default)]
 pub struct Cursor {
-    /// The positions that the receiver has or was sent. `None` until it reports its positions,
-    /// which earlier releases never do.
+    /// The positions that the receiver has or was sent. `None` until it reports its positions.
     sent: Option<PurgePositions>,
     /// The hash of the receiver's reported positions, and since when they have been stuck behind
     /// `sent`.

@@ -73,7 +73,7 @@ impl PurgePeers {
         is_covered
     }
 
-    /// Whether a peer has reported a hash other than `hash`. Peers of earlier releases report none.
+    /// Whether a peer has reported a hash other than `hash`.
     pub(crate) fn differs(&self, address: PeerAddr, hash: u64) -> bool {
         self.peers.get(&address).is_some_and(|peer| peer.hash != hash)
     }

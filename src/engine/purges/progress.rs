@@ -14,8 +14,6 @@ pub const MAX_NAMES: usize = 100;
 pub struct Progress {
     /// The number of nodes that have applied the batch.
     pub applied: u32,
-    /// Nodes of earlier releases, which have no cache.
-    pub without_cache: u32,
     /// Nodes that are connected or about to reconnect, and have not reported the batch yet.
     pub waiting: NodeNames,
     /// Unreachable nodes, which will apply the batch when they return.
@@ -54,8 +52,7 @@ impl Progress {
                     progress.waiting.add(name)
                 }
                 _ if follower.stream.is_none() => progress.absent.add(name),
-                Some(None) => progress.without_cache += 1,
-                Some(Some(_)) | None => progress.waiting.add(name),
+                _ => progress.waiting.add(name),
             }
         }
         progress

@@ -173,7 +173,7 @@ fn tampered_or_forged_purge_batch_is_not_trusted() {
 fn unacknowledged_purges_are_resent_after_delay() {
     let (mut log, mut cursor) = (Log::new(1), Cursor::default());
     log.issue(vec![tag("a")], 0);
-    assert_eq!(cursor.next_page(&log.logs), None, "an earlier release gets no batches");
+    assert_eq!(cursor.next_page(&log.logs), None, "no batches are sent before the first report");
 
     let at = |second| Moment::START + Duration::from_secs(second);
     let nothing = PurgePositions::default();

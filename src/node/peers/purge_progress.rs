@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use http::StatusCode;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tradewind_engine::purges::issuer::Receipt;
@@ -16,7 +15,7 @@ use tradewind_model::ids::{NodeId, PeerAddr};
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_model::protocol::purge::PurgePositions;
 
-use super::client::{PeerClient, PeerError};
+use super::client::PeerClient;
 use crate::net::address_policy::PeerPolicy;
 
 const MAX_CONCURRENT_VISITS: usize = 64;
@@ -30,7 +29,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 enum State {
     Absent,
     Waiting,
-    WithoutCache,
     Applied,
 }
 
@@ -108,7 +106,6 @@ impl Search<'_> {
             match state {
                 State::Absent => progress.absent.add(&name),
                 State::Waiting => progress.waiting.add(&name),
-                State::WithoutCache => progress.without_cache += 1,
                 State::Applied => progress.applied += 1,
             }
         }
@@ -133,11 +130,6 @@ async fn visit(
                 break State::Applied;
             }
             Ok(_) => sleep(POLL_INTERVAL).await,
-            // A node without this endpoint has no cache. Earlier releases answer 403 instead of 404
-            // to a node that requests an unknown path.
-            Err(PeerError::Status(StatusCode::NOT_FOUND | StatusCode::FORBIDDEN)) => {
-                break State::WithoutCache;
-            }
             Err(_) => break State::Absent,
         }
     };

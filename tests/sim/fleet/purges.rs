@@ -9,7 +9,7 @@ use tradewind_model::protocol::purge::{PurgePositions, PurgeScope};
 
 use super::caches::{Mechanism, PAGES, purge_of};
 use super::seed;
-use super::simulation::{MS, Options, SECOND, SimulatedFleet, index_of};
+use super::simulation::{MS, Options, SECOND, SimulatedFleet};
 
 fn started(options: Options, seed: u64) -> SimulatedFleet {
     let mut sim = SimulatedFleet::new(options, seed);
@@ -163,26 +163,6 @@ fn local_purge_spreads_by_gossip_during_orchestrator_outage() {
         sim.run(SECOND * 8);
         assert_eq!(sim.purging.logs.positions().includes(&issued), orchestrators == 1);
     }
-}
-
-#[test]
-fn purges_propagate_in_mixed_version_fleet() {
-    let mut sim = SimulatedFleet::new(Options { nodes: 40, ..Options::default() }, seed(6));
-    sim.purging.older = (0..40).filter(|index| index % 10 != 0).collect();
-    sim.start_all();
-    sim.run(SECOND * 60);
-
-    for index in [0, 10, 20, 30] {
-        let neighbours = sim.nodes[index].engine.as_ref().unwrap().neighbours();
-        let carriers =
-            neighbours.iter().filter(|one| index_of(one.card.address).is_multiple_of(10));
-        assert!(carriers.count() >= 2, "node {index}");
-    }
-
-    sim.set_authority(false);
-    sim.purge_page_at(0, 0);
-    let issued = sim.purging.caches[&0].positions.clone();
-    assert!(sim.run_until(SECOND * 5, |sim| sim.all_have_purges(&issued)).is_some());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Purges in the simulated fleet: the orchestrator's side, with the real issuer, logs and cursors, and
 //! the effects of the nodes' engines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,8 +24,6 @@ pub struct Purging {
     pub origin: Origin,
     pub caches: BTreeMap<usize, Cache>,
     pub disabled: Option<Mechanism>,
-    /// Nodes of a release without a cache.
-    pub older: BTreeSet<usize>,
     /// The share of the orchestrator's messages with batches that is lost.
     pub loss: f64,
     pub lost: u64,
@@ -55,7 +53,6 @@ impl Default for Purging {
             origin: Origin::default(),
             caches: BTreeMap::new(),
             disabled: None,
-            older: BTreeSet::new(),
             loss: 0.0,
             lost: 0,
             emptied: 0,
@@ -107,26 +104,21 @@ impl SimulatedFleet {
         }
     }
 
-    /// Whether all running nodes with a cache have the same positions, and at least these.
+    /// Whether all running nodes have the same positions, and at least these.
     pub fn all_have_purges(&self, positions: &PurgePositions) -> bool {
-        let current = self.alive().filter(|(index, _)| !self.purging.older.contains(index));
         let held: Vec<_> =
-            current.map(|(index, _)| &self.purging.caches[&index].positions).collect();
+            self.alive().map(|(index, _)| &self.purging.caches[&index].positions).collect();
         held.iter().all(|own| *own == held[0] && own.includes(positions))
     }
 
     /// Runs the part of an effect that concerns purges, and returns the rest.
-    pub(super) fn without_purges(&mut self, index: usize, mut effect: Effect) -> Option<Effect> {
-        let is_older = self.purging.older.contains(&index);
-        match &mut effect {
-            Effect::SendDigest { digest, .. } if is_older => digest.purges = None,
-            Effect::ReplyDigest { reply, .. } if is_older => reply.purges = None,
-            Effect::Purges(_) if is_older => return None,
+    pub(super) fn without_purges(&mut self, index: usize, effect: Effect) -> Option<Effect> {
+        match &effect {
             Effect::Purges(effect) => {
                 self.purge_effect(index, effect.clone());
                 return None;
             }
-            Effect::SendReport(report) if !is_older => {
+            Effect::SendReport(report) => {
                 if let Some(follower) = self.authority.followers.get(&index) {
                     let (ticket, positions) = (follower.ticket, report.purges.clone().unwrap());
                     self.send_to_authority(

@@ -36,7 +36,7 @@ impl Purged {
     pub fn message(self) -> proto::PurgeResponse {
         let progress = self.progress.map(|progress| proto::PurgeProgress {
             applied: progress.applied,
-            without_cache: progress.without_cache,
+            without_cache: 0,
             waiting: progress.waiting.count,
             waiting_nodes: progress.waiting.names,
             absent: progress.absent.count,
@@ -51,7 +51,6 @@ impl Purged {
         let log = LogId::parse(&message.log).ok_or(WireError::Invalid("log"))?;
         let progress = message.progress.map(|progress| Progress {
             applied: progress.applied,
-            without_cache: progress.without_cache,
             waiting: NodeNames { count: progress.waiting, names: progress.waiting_nodes },
             absent: NodeNames { count: progress.absent, names: progress.absent_nodes },
             by_neighbours: false,
@@ -73,7 +72,8 @@ impl Purged {
             body["progress"] = json!({
                 "complete": progress.is_complete(),
                 "applied": progress.applied,
-                "withoutCache": progress.without_cache,
+                // Every node applies purges, but `openapi.yaml` requires this key.
+                "withoutCache": 0,
                 "waiting": progress.waiting.count,
                 "waitingNodes": progress.waiting.names,
                 "absent": progress.absent.count,
