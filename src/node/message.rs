@@ -8,10 +8,10 @@ use tokio::sync::oneshot;
 use tradewind_engine::port::{Input, OverrideWrite, StreamMessage, Ticket, WriteRefused, Written};
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::port::PurgeRefused;
-use tradewind_model::ids::{PeerAddr, RuleId};
+use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::writer::WriterKey;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::reports::budget::SummaryBudget;
@@ -38,9 +38,7 @@ pub(crate) enum DriverMessage {
     /// The time to connect to an orchestrator, or why that failed.
     Measured { url: Arc<str>, outcome: Result<Duration, FollowFailure> },
     /// A digest from a peer, which waits for the reply.
-    Digest { digest: Box<Digest>, details: DigestDetails, reply: DigestReplySender },
-    /// The reply of a peer to a digest.
-    DigestAnswered { to: PeerAddr, reply: Box<DigestReply>, details: DigestDetails, rtt: Duration },
+    Digest { digest: Box<Digest>, reply: DigestReplySender },
     /// Makes the current drain persist across restarts.
     KeepDrain,
     /// The orchestrator has set a new budget for this node's traffic summaries.
@@ -74,7 +72,7 @@ pub(crate) enum DriverMessage {
 }
 
 /// Answers a `DriverMessage::Digest`.
-pub(crate) type DigestReplySender = oneshot::Sender<(DigestReply, DigestDetails)>;
+pub(crate) type DigestReplySender = oneshot::Sender<DigestReply>;
 
 /// Answers a `DriverMessage::Purge`.
 pub(crate) type PurgeReply = oneshot::Sender<Result<Receipt, PurgeRefused>>;

@@ -16,7 +16,7 @@ use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::ledger::overrides::{OverrideMark, OverrideSummary};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::follow::{FeedState, Path};
 
 use super::super::port::{Effect, PullWhat, Pulled, Ticket};
@@ -31,48 +31,10 @@ const WHOLE_LEDGER_TIMEOUT_FACTOR: u32 = 10;
 const UNKNOWN_RTT: Duration = Duration::from_secs(1);
 
 impl Engine {
-    /// Records the extra fields of a peer's digest or reply. `head` is the ledger head in that
-    /// message. Call this before passing the message itself to `handle`.
-    pub fn hear_details(
-        &mut self,
-        from: PeerAddr,
-        head: Option<&SignedHead>,
-        details: DigestDetails,
-        now: Moment,
-    ) {
-        let link = self.peers.link(from);
-        link.is_live = details.is_live;
-        link.takes_sightings = details.sightings.is_some();
-        link.comparison.theirs = details.buckets;
-        self.receive_indirect_reports(from, head, details.sightings, now);
-    }
-
-    /// Returns the details to send with the digest or reply that `poll` has just returned.
-    /// `has_alarm` adds an alarm that only the caller knows about.
-    pub fn take_details(&mut self, has_alarm: bool) -> DigestDetails {
-        let mut details = self.polled_details.take().unwrap_or_default();
-        for report in details.sightings.iter_mut().flatten() {
-            if report.node == self.config.node {
-                report.has_alarm |= has_alarm;
-            }
-        }
-        details
-    }
-
-    /// Queues the effect that sends a digest or a reply, and its details for `take_details`.
-    fn send(&mut self, effect: Effect, peer: PeerAddr, mut details: DigestDetails) {
-        let is_live = self.feed.state == FeedState::Live && self.replica.path != Path::Peer;
-        details.is_live = Some(is_live && self.replica.position().is_some());
-        details.is_short = self.peers.link(peer).is_live.is_some();
-        details.sightings.get_or_insert_default();
-
-        self.details.push_back(details);
-        self.effects.push_back(effect);
-    }
-
     pub(super) fn digest_received(&mut self, ticket: Ticket, digest: Digest, now: Moment) {
         let peer = digest.from.address;
         self.neighbourhood.received_from(&digest.from, now);
+        self.receive_indirect_reports(digest.head.as_ref(), digest.indirect_reports, now);
 
         // A digest describes its sender just as a reply does, so both are processed as replies.
         let remote = DigestReply {
@@ -84,6 +46,8 @@ impl Engine {
             marks: digest.marks,
             orchestrator: digest.orchestrator,
             purges: digest.purges,
+            is_live: digest.is_live,
+            buckets: digest.buckets,
         };
         let (mut want, newer) = self.receive_peer_state(peer, &remote, now);
         if !self.peers.link(peer).is_foreign {
@@ -93,7 +57,7 @@ impl Engine {
             want.dedup();
             want.truncate(limits::DIGEST_VERSIONS);
         }
-        let ComparisonMessage { marks, buckets } = self.answer_comparison(peer, &remote);
+        let ComparisonMessage { marks, buckets } = self.answer_comparison(remote.buckets.as_ref());
 
         // Reply with this node's own state.
         let is_news = |own: &Beacon| remote.beacon.is_none_or(|theirs| own.is_newer_than(&theirs));
@@ -106,9 +70,10 @@ impl Engine {
             marks,
             orchestrator: self.followed_url(),
             purges: Some(self.purges.logs.hash()),
+            is_live: Some(self.is_live()),
+            buckets,
         };
-        let details = DigestDetails { buckets, ..DigestDetails::default() };
-        self.send(Effect::ReplyDigest { ticket, reply }, peer, details);
+        self.effects.push_back(Effect::ReplyDigest { ticket, reply });
         self.apply_neighbour_changes(now);
     }
 
@@ -140,6 +105,7 @@ impl Engine {
         now: Moment,
     ) -> (Vec<RuleId>, Vec<(RuleId, Version)>) {
         let link = self.peers.link(peer);
+        link.is_live = remote.is_live;
         if !remote.orchestrator.is_empty() {
             link.orchestrator.clone_from(&remote.orchestrator);
         }
@@ -194,7 +160,8 @@ impl Engine {
         match self.offer_beacon(beacon, now) {
             Ok(true) => {
                 self.replica.note_beacon_head(beacon, now);
-                if self.peers.link(from).takes_sightings {
+                // The seed of a provisional node is not one of its peers.
+                if !self.is_provisional() {
                     self.indirect_reports.beacon_source = Some(from);
                 }
             }
@@ -317,6 +284,13 @@ impl Engine {
         !self.replica.set.has(mark) && !self.replica.waiting.has(mark)
     }
 
+    /// Whether this node's stream delivers every change in time.
+    fn is_live(&self) -> bool {
+        self.feed.state == FeedState::Live
+            && self.replica.path != Path::Peer
+            && self.replica.position().is_some()
+    }
+
     /// The URL of the orchestrator that this node follows; empty when there is none.
     pub(super) fn followed_url(&self) -> String {
         self.feed.followed().map_or_else(String::new, ToString::to_string)
@@ -347,12 +321,14 @@ impl Engine {
             marks,
             orchestrator: self.followed_url(),
             purges: Some(self.purges.logs.hash()),
+            is_live: Some(self.is_live()),
+            indirect_reports: self.indirect_reports_for(peer, now),
+            buckets,
+            is_short: self.peers.link(peer).is_live.is_some(),
         };
 
         debug!(%peer, revision = self.replica.position().map(|position| position.revision.0), versions = ?digest.versions, "sending a digest");
-        let sightings = Some(self.indirect_reports_for(peer, now));
-        let details = DigestDetails { sightings, buckets, ..DigestDetails::default() };
-        self.send(Effect::SendDigest { to: peer, digest }, peer, details);
+        self.effects.push_back(Effect::SendDigest { to: peer, digest });
     }
 
     /// Sends a digest to every neighbour but `except`, which is the source of the change.

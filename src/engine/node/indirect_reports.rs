@@ -52,21 +52,17 @@ struct ReceivedIndirectReport {
 }
 
 impl Engine {
-    /// Records the indirect reports in a peer's digest or reply. Earlier releases send none, so an
-    /// indirect report about the peer itself is derived from its `head`.
+    /// Records the indirect reports in a peer's digest, if its `head` is of this node's cluster.
     pub(super) fn receive_indirect_reports(
         &mut self,
-        from: PeerAddr,
         head: Option<&SignedHead>,
-        received: Option<Vec<IndirectReport>>,
+        received: Vec<IndirectReport>,
         now: Moment,
     ) {
         let Some(head) = head else { return };
         if Some(head.head.cluster) != self.replica.cluster() {
             return;
         }
-        let received = received
-            .unwrap_or_else(|| self.unconfirmed_indirect_report(from, head).into_iter().collect());
 
         // Drop the expired indirect reports, and keep the newest one of each node.
         let IndirectReports { newest, last, has_news, tell_at, .. } = &mut self.indirect_reports;
@@ -96,24 +92,6 @@ impl Engine {
                 ReceivedIndirectReport { report, arrived: now, number: *last },
             );
         }
-    }
-
-    /// Builds an indirect report from a neighbour's head. Returns `None` if the neighbour's name is
-    /// unknown.
-    fn unconfirmed_indirect_report(
-        &self,
-        from: PeerAddr,
-        head: &SignedHead,
-    ) -> Option<IndirectReport> {
-        let neighbour = self.neighbours().into_iter().find(|peer| peer.card.address == from)?;
-        Some(IndirectReport {
-            node: neighbour.card.node?,
-            age: Duration::ZERO,
-            position: head.position(),
-            rejected: None,
-            has_alarm: false,
-            summaries: Vec::new(),
-        })
     }
 
     /// Offers a traffic summary of this node for its indirect reports. `encode` is only called if

@@ -38,7 +38,6 @@ use tradewind_model::ids::{PeerAddr, RuleId};
 use tradewind_model::ledger::head::{Beacon, Position};
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::digest::DigestDetails;
 use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::protocol::peer::{Neighbour, PeerCard};
 
@@ -140,10 +139,6 @@ pub struct Engine {
     purges: NodePurges,
     indirect_reports: indirect_reports::IndirectReports,
     effects: VecDeque<Effect>,
-    /// The details of each digest and reply in `effects`, in the same order.
-    details: VecDeque<DigestDetails>,
-    /// The details of the digest or reply that `poll` returned last.
-    polled_details: Option<DigestDetails>,
     /// The number of tickets issued so far.
     tickets: u64,
     /// When to exchange the next periodic digest with a neighbour.
@@ -203,8 +198,6 @@ impl Engine {
             purges: NodePurges::new(seed, now),
             indirect_reports: indirect_reports::IndirectReports::default(),
             effects: VecDeque::new(),
-            details: VecDeque::new(),
-            polled_details: None,
             tickets: 0,
             compare_at: now,
             lazy_at: None,
@@ -293,11 +286,7 @@ impl Engine {
 
     /// Returns the next effect to carry out, or `None` if there are no more.
     pub fn poll(&mut self) -> Option<Effect> {
-        let effect = self.effects.pop_front()?;
-        if matches!(effect, Effect::SendDigest { .. } | Effect::ReplyDigest { .. }) {
-            self.polled_details = self.details.pop_front();
-        }
-        Some(effect)
+        self.effects.pop_front()
     }
 
     /// Returns when to pass in `Tick`, unless another input arrives first.

@@ -3,7 +3,7 @@
 //! Each digest has a summary of the sender's overrides. Summaries also differ while an edit is
 //! still spreading, so only a lasting difference is examined. The two nodes then divide their
 //! overrides into buckets, exchange a hash for each bucket, and list only the overrides in the
-//! buckets that differ. Earlier releases exchange complete lists.
+//! buckets that differ.
 
 use rand::seq::IteratorRandom;
 use tradewind_model::ids::PeerAddr;
@@ -24,8 +24,6 @@ pub(super) struct OverrideComparison {
     pub(super) agrees: bool,
     /// When the summaries began to differ, or when the difference was last examined.
     differs_since: Moment,
-    /// The hashes of the peer's override buckets, from the message that is being handled.
-    pub(super) theirs: Option<OverrideBuckets>,
     /// The override list and bucket hashes to send in the next digest.
     pub(super) next: ComparisonMessage,
 }
@@ -56,26 +54,16 @@ pub(super) struct ComparisonMessage {
 }
 
 impl Engine {
-    /// Returns the override list and bucket hashes for the reply to a peer's digest.
+    /// Returns the override list and bucket hashes for the reply to a digest with the bucket hashes
+    /// `theirs`.
     pub(super) fn answer_comparison(
         &mut self,
-        peer: PeerAddr,
-        remote: &DigestReply,
+        theirs: Option<&OverrideBuckets>,
     ) -> ComparisonMessage {
-        let link = self.peers.link(peer);
-        if let Some(theirs) = link.comparison.theirs.take() {
-            let own = OverrideBuckets::of(&self.replica.set.overrides, theirs.0.len());
-            return ComparisonMessage { marks: self.marks(&theirs), buckets: Some(own) };
-        }
+        let Some(theirs) = theirs else { return ComparisonMessage::default() };
 
-        // List all overrides for a peer of an earlier release whose summary differs, unless its
-        // digest only announces new versions.
-        let compares = remote.newer.is_empty() || !remote.marks.is_empty();
-        let differs =
-            remote.overrides.is_some_and(|theirs| theirs != self.replica.set.overrides.summary());
-        let wants_all = link.is_live.is_none() && differs && compares;
-        let marks = if wants_all { self.marks(&OverrideBuckets::default()) } else { Vec::new() };
-        ComparisonMessage { marks, buckets: None }
+        let own = OverrideBuckets::of(&self.replica.set.overrides, theirs.0.len());
+        ComparisonMessage { marks: self.marks(theirs), buckets: Some(own) }
     }
 
     /// Advances the comparison after a peer's reply. Returns whether another digest must be sent.
@@ -91,9 +79,9 @@ impl Engine {
         }
         let Some(summary) = reply.overrides else { return false };
 
-        let next = match link.comparison.theirs.take() {
+        let next = match &reply.buckets {
             // The peer has sent its bucket hashes, so list the overrides in those that differ.
-            Some(theirs) => ComparisonMessage { marks: self.marks(&theirs), buckets: None },
+            Some(theirs) => ComparisonMessage { marks: self.marks(theirs), buckets: None },
             None => {
                 // Start a comparison only for a lasting difference.
                 let overrides = &self.replica.set.overrides;
@@ -105,19 +93,10 @@ impl Engine {
                     return false;
                 }
 
-                // Send bucket hashes if the peer understands them, or else list all overrides.
-                // Exactly the releases that send `is_live` understand them.
-                if link.is_live.is_some() {
-                    let count =
-                        OverrideBuckets::count_for(summary.count.max(overrides.summary().count));
-                    let buckets = OverrideBuckets::of(overrides, count);
-                    ComparisonMessage { marks: Vec::new(), buckets: Some(buckets) }
-                } else {
-                    ComparisonMessage {
-                        marks: self.marks(&OverrideBuckets::default()),
-                        buckets: None,
-                    }
-                }
+                let count =
+                    OverrideBuckets::count_for(summary.count.max(overrides.summary().count));
+                let buckets = OverrideBuckets::of(overrides, count);
+                ComparisonMessage { marks: Vec::new(), buckets: Some(buckets) }
             }
         };
 

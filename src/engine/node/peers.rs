@@ -43,12 +43,9 @@ pub(super) struct PeerLink {
     pub(super) is_foreign: bool,
     /// The URL of the orchestrator that the peer last reported following.
     pub(super) orchestrator: String,
-    /// Whether the peer's stream delivers every change in time. `None` if its release does not
-    /// report this.
+    /// Whether the peer's stream delivers every change in time. `None` before the peer's first
+    /// digest or reply, and for a peer that implements only the minimal protocol.
     pub(super) is_live: Option<bool>,
-    /// Whether the peer's release forwards indirect reports, the status reports of nodes without a
-    /// live stream.
-    pub(super) takes_sightings: bool,
     /// The sequence number of the newest indirect report that was sent to the peer.
     pub(super) last_sighting: u64,
     pub(super) comparison: OverrideComparison,

@@ -133,6 +133,10 @@ fn malicious_peers_cannot_make_node_flood_victim() {
             marks: Vec::new(),
             orchestrator: String::new(),
             purges: None,
+            is_live: None,
+            indirect_reports: Vec::new(),
+            buckets: None,
+            is_short: false,
         };
 
         let ticket = Ticket(u64::MAX / 2 + tickets);
@@ -183,6 +187,10 @@ fn digest_reply_lists_missing_rules_even_without_pull() {
             marks: Vec::new(),
             orchestrator: String::new(),
             purges: None,
+            is_live: None,
+            indirect_reports: Vec::new(),
+            buckets: None,
+            is_short: false,
         };
         engine.handle(moment(version), Input::DigestReceived { ticket: Ticket(version), digest });
 

@@ -1,6 +1,7 @@
 //! Digests: the gossip messages with which neighbours compare their state.
 //!
 //! A digest never contains rule data. A node that finds itself behind pulls the data separately.
+//! A *minimal* peer, such as a script, sends only `from` and `versions`.
 
 use super::peer::PeerCard;
 use super::report_details::IndirectReport;
@@ -20,8 +21,7 @@ pub struct Digest {
     pub head: Option<SignedHead>,
     /// The newest signed heartbeat of an orchestrator that the sender holds.
     pub beacon: Option<Beacon>,
-    /// The checksum of the sender's overrides. `None` from a minimal peer, which sends only `from`
-    /// and `versions`.
+    /// The checksum of the sender's overrides. `None` from a minimal peer.
     pub overrides: Option<OverrideSummary>,
     /// The effective versions of the rules that just changed, up to `limits::DIGEST_VERSIONS`.
     pub versions: Vec<(RuleId, Version)>,
@@ -30,8 +30,19 @@ pub struct Digest {
     pub marks: Vec<OverrideMark>,
     /// The URL of the orchestrator that the sender follows, for display. Empty if there is none.
     pub orchestrator: String,
-    /// The hash of the sender's positions in the purge logs. `None` from releases without a cache.
+    /// The hash of the sender's positions in the purge logs. `None` from a minimal peer.
     pub purges: Option<u64>,
+    /// Whether the sender's stream from the orchestrator delivers every change on time. `None` from
+    /// a minimal peer.
+    pub is_live: Option<bool>,
+    /// The state of nodes whose own reports may not reach the orchestrator.
+    pub indirect_reports: Vec<IndirectReport>,
+    /// One hash for each bucket of the sender's overrides. The receiver responds by listing its own
+    /// overrides in the buckets that differ.
+    pub buckets: Option<OverrideBuckets>,
+    /// Whether the encoder may omit fields that the receiver can derive, which a minimal peer
+    /// cannot. This flag itself is not sent.
+    pub is_short: bool,
 }
 
 /// The response to a digest, which describes the state of the digest's receiver.
@@ -51,25 +62,12 @@ pub struct DigestReply {
     pub marks: Vec<OverrideMark>,
     /// The URL of the orchestrator that the receiver follows, for display. Empty if there is none.
     pub orchestrator: String,
-    /// The hash of the receiver's positions in the purge logs. `None` from releases without a
-    /// cache.
+    /// The hash of the receiver's positions in the purge logs. `None` from a minimal peer, and in
+    /// the reply to a caller that is not a node.
     pub purges: Option<u64>,
-}
-
-/// Additional fields of a `Digest` or `DigestReply`. Those structs are released API, so they cannot
-/// gain fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DigestDetails {
-    /// Whether the sender's stream from the orchestrator delivers every change on time. A peer that
-    /// sets this field also understands `buckets`, and messages that omit fields (`is_short`).
+    /// Whether the receiver's stream from the orchestrator delivers every change on time. `None` in
+    /// the same cases as `purges`.
     pub is_live: Option<bool>,
-    /// The state of nodes whose own reports may not reach the orchestrator. `None` from releases
-    /// that do not forward indirect reports.
-    pub sightings: Option<Vec<IndirectReport>>,
-    /// One hash for each bucket of the sender's overrides. The receiver responds by listing its own
-    /// overrides in the buckets that differ.
+    /// One hash for each bucket of the receiver's overrides, sent if the digest had `buckets`.
     pub buckets: Option<OverrideBuckets>,
-    /// Whether the encoder may omit fields that the receiver can derive. This flag itself is not
-    /// sent.
-    pub is_short: bool,
 }

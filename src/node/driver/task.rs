@@ -161,13 +161,7 @@ impl NodeDriver {
                 Input::Drain(true)
             }
 
-            DriverMessage::DigestAnswered { to, reply, details, rtt } => {
-                self.engine.hear_details(to, reply.head.as_ref(), details, self.clock.now());
-                Input::DigestAnswered { to, reply: *reply, rtt }
-            }
-            DriverMessage::Digest { digest, details, reply } => {
-                let from = digest.from.address;
-                self.engine.hear_details(from, digest.head.as_ref(), details, self.clock.now());
+            DriverMessage::Digest { digest, reply } => {
                 let ticket = self.waiting.ticket();
                 self.waiting.digests.insert(ticket, reply);
                 Input::DigestReceived { ticket, digest: *digest }
@@ -299,10 +293,9 @@ impl NodeDriver {
 
                 Effect::SendDigest { to, digest } => self.send_digest(to, digest),
                 Effect::ReplyDigest { ticket, reply } => {
-                    let details = self.engine.take_details(false);
                     if let Some(waiting) = self.waiting.digests.remove(&ticket) {
                         // The peer may have closed the connection.
-                        let _ = waiting.send((reply, details));
+                        let _ = waiting.send(reply);
                     }
                 }
                 Effect::Pull { ticket, from, what } => self.pull(ticket, from, what),
@@ -370,22 +363,24 @@ impl NodeDriver {
         }
     }
 
-    fn send_digest(&mut self, to: PeerAddr, digest: Digest) {
-        let details = self.engine.take_details(self.local_alarm().is_some());
+    fn send_digest(&self, to: PeerAddr, mut digest: Digest) {
+        let own_name = digest.from.node.as_ref();
+        if let Some(own) = digest.indirect_reports.iter_mut().find(|it| Some(&it.node) == own_name)
+        {
+            own.has_alarm |= self.local_alarm().is_some();
+        }
 
         let peers = self.clients.peers.clone();
         let messages = self.messages.clone();
         tokio::spawn(async move {
-            let message = match peers.digest(to, digest, &details).await {
-                Ok((reply, details, rtt)) => {
-                    DriverMessage::DigestAnswered { to, reply: Box::new(reply), details, rtt }
-                }
+            let input = match peers.digest(to, digest).await {
+                Ok((reply, rtt)) => Input::DigestAnswered { to, reply, rtt },
                 Err(error) => {
                     tracing::debug!(peer = %to, %error, "failed to send a gossip digest");
-                    DriverMessage::input(Input::DigestFailed { to })
+                    Input::DigestFailed { to }
                 }
             };
-            let _ = messages.send(message).await;
+            let _ = messages.send(DriverMessage::input(input)).await;
         });
     }
 

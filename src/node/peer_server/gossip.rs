@@ -19,7 +19,7 @@ use tradewind_control::wire::stream::usage_proto;
 use tradewind_engine::times::TIMES;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
-use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_proxy::phases::explain::localities;
 
@@ -34,8 +34,8 @@ pub(super) async fn update(
     Extension(caller): Extension<Caller>,
     body: Bytes,
 ) -> Response {
-    let (digest, details) = match json::digest_from_json(&body) {
-        Ok(read) => read,
+    let digest = match json::digest_from_json(&body) {
+        Ok(digest) => digest,
         Err(error) => {
             let field = Some(error.field()).filter(|field| *field != "digest");
             let pointer = field.map_or_else(String::new, |field| format!("/{field}"));
@@ -49,7 +49,7 @@ pub(super) async fn update(
     if !caller.has(Right::Node) {
         tracing::debug!("not pulling changes: the gossip digest was not sent by a node");
         let reply = comparison(&server.view.load().status.rule_set, &digest);
-        return json_bytes(json::reply_to_json(reply, &DigestDetails::default(), &digest));
+        return json_bytes(json::reply_to_json(reply, &digest));
     }
     if let Some(detail) = false_name(&caller, &digest.from) {
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
@@ -61,7 +61,7 @@ pub(super) async fn update(
 
     // Pass the digest to the driver, and wait a limited time for the engine's reply.
     let (reply, waiting) = oneshot::channel();
-    let message = DriverMessage::Digest { digest: Box::new(digest.clone()), details, reply };
+    let message = DriverMessage::Digest { digest: Box::new(digest.clone()), reply };
     let sent = tokio::time::timeout(TIMES.answer_digest, server.notes.send(message)).await;
     let answered = match sent {
         Ok(Ok(())) => tokio::time::timeout(TIMES.answer_digest, waiting).await,
@@ -69,7 +69,7 @@ pub(super) async fn update(
     };
 
     match answered {
-        Ok(Ok((reply, details))) => json_bytes(json::reply_to_json(reply, &details, &digest)),
+        Ok(Ok(reply)) => json_bytes(json::reply_to_json(reply, &digest)),
         _ => busy(),
     }
 }

@@ -27,7 +27,7 @@ use tradewind_engine::port::{PullWhat, Pulled};
 use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
 use tradewind_model::ledger::record;
-use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_model::protocol::follow::RelayNode;
 use tradewind_model::protocol::peer::PeerCard;
@@ -115,23 +115,22 @@ impl PeerClient {
     }
 
     /// Sends a digest, after setting its sender to the address at which `to` reaches this node.
-    /// Returns the reply, its details and the round trip.
+    /// Returns the reply and the round trip.
     pub(crate) async fn digest(
         &self,
         to: PeerAddr,
         mut digest: Digest,
-        details: &DigestDetails,
-    ) -> Result<(DigestReply, DigestDetails, Duration), PeerError> {
+    ) -> Result<(DigestReply, Duration), PeerError> {
         digest.from.address = self.own.towards(to.0).map_or(digest.from.address, PeerAddr);
-        let body = Bytes::from(json::digest_to_json(&digest, details));
+        let body = Bytes::from(json::digest_to_json(&digest));
 
         let call = async {
             let response =
                 self.call(Method::POST, to, "/v1/configuration-update", JSON, body).await?;
             let sent = sent_at(&response);
             let bytes = read_body(response, REPLY_BYTES).await?;
-            let (reply, details) = json::reply_from_json(&bytes, &digest)?;
-            Ok((reply, details, sent.elapsed()))
+            let reply = json::reply_from_json(&bytes, &digest)?;
+            Ok((reply, sent.elapsed()))
         };
         within(TIMES.peer_request, call).await
     }

@@ -8,7 +8,6 @@ use rand::RngExt;
 use tradewind_engine::Engine;
 use tradewind_engine::port::{Changed, Effect, Event as Told, Input, Ticket};
 use tradewind_model::ledger::overrides::Override;
-use tradewind_model::protocol::digest::DigestDetails;
 
 use super::simulation::{MS, SimEvent, SimulatedFleet, index_of};
 
@@ -62,20 +61,17 @@ impl SimulatedFleet {
                 self.counts.marks += digest.marks.len();
                 let question = self.ask(index, Input::DigestFailed { to });
                 let (to, digest) = (index_of(to), Box::new(digest));
-                let details = self.details(index, to);
-                self.send(index, to, SimEvent::Ask { to, question, digest, details });
+                self.send(index, to, SimEvent::Ask { to, question, digest });
             }
             Effect::ReplyDigest { ticket, reply } => {
                 self.counts.marks += reply.marks.len();
-                let Some((asker, asked, _)) = self.questions.get(&ticket).copied() else { return };
+                let Some((_, asked, _)) = self.questions.get(&ticket).copied() else { return };
                 let (rtt, reply) = (self.now.since(asked) * 2, Box::new(reply));
-                let details = self.details(index, asker);
                 self.answer_with(ticket, index, |node, life| SimEvent::Reply {
                     node,
                     life,
                     from: index,
                     reply,
-                    details,
                     rtt,
                 });
             }
@@ -103,12 +99,6 @@ impl SimulatedFleet {
                 self.nodes[index].told.push((self.now, told));
             }
         }
-    }
-
-    fn details(&mut self, from: usize, to: usize) -> DigestDetails {
-        let are_read = ![from, to].iter().any(|it| self.faults.earlier_release.contains(it));
-        let engine = self.nodes[from].engine.as_mut().filter(|_| are_read);
-        engine.map(|engine| engine.take_details(false)).unwrap_or_default()
     }
 
     fn report(&mut self, index: usize) {

@@ -207,9 +207,8 @@ fn status_reports_are_relayed_through_chain_of_stalled_nodes() {
 }
 
 /// Twenty nodes without an orchestrator, which agree on 500 overrides.
-fn outage(usual: u64, earlier_release: &[usize]) -> SimulatedFleet {
+fn outage(usual: u64) -> SimulatedFleet {
     let mut sim = fleet(20, usual);
-    sim.faults.earlier_release.extend(earlier_release);
     sim.set_authority(false);
     sim.write_at(0, (0..500).map(|it| override_write(&format!("rule-{it}"), "1")).collect());
     sim.run(SECOND * 30);
@@ -227,7 +226,7 @@ fn have_equal_overrides(sim: &SimulatedFleet, count: u64) -> bool {
 #[test]
 #[ignore = "slow"]
 fn announced_edits_do_not_trigger_full_override_exchange() {
-    let mut sim = outage(35, &[]);
+    let mut sim = outage(35);
     for number in 0..20 {
         sim.write_at(number, vec![override_write(&format!("rule-{number}"), "2")]);
         sim.run(MS * 500);
@@ -240,15 +239,13 @@ fn announced_edits_do_not_trigger_full_override_exchange() {
 #[test]
 #[ignore = "slow"]
 fn anti_entropy_recovers_edit_after_lost_announcement() {
-    for (earlier_release, most) in [(&[][..], 200), (&[3], 100_000)] {
-        let mut sim = outage(36, earlier_release);
-        sim.faults.cuts.extend((0..20).map(|to| (3, to)));
-        sim.write_at(3, vec![override_write("rule-7", "2"), override_write("new", "1")]);
-        sim.run(MS * 10);
-        sim.faults.cuts.clear();
-        let took = sim.run_until(SECOND * 5, |sim| have_equal_overrides(sim, 501));
-        assert!(took.is_some() && (1..most).contains(&sim.counts.marks), "{:?}", sim.counts.marks);
-    }
+    let mut sim = outage(36);
+    sim.faults.cuts.extend((0..20).map(|to| (3, to)));
+    sim.write_at(3, vec![override_write("rule-7", "2"), override_write("new", "1")]);
+    sim.run(MS * 10);
+    sim.faults.cuts.clear();
+    let took = sim.run_until(SECOND * 5, |sim| have_equal_overrides(sim, 501));
+    assert!(took.is_some() && (1..200).contains(&sim.counts.marks), "{:?}", sim.counts.marks);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;
@@ -107,8 +107,6 @@ pub struct Faults {
     /// The fraction of pulled overrides that are left for a later pull, as if the write were too
     /// large for one.
     pub parts: f64,
-    /// Nodes whose digests and replies have no details, and which read none.
-    pub earlier_release: BTreeSet<usize>,
 }
 
 /// What really happened; a fault test asserts on these.
@@ -141,14 +139,12 @@ pub(super) enum SimEvent {
         to: usize,
         question: Ticket,
         digest: Box<Digest>,
-        details: DigestDetails,
     },
     Reply {
         node: usize,
         life: u32,
         from: usize,
         reply: Box<DigestReply>,
-        details: DigestDetails,
         rtt: Duration,
     },
     Pulled {
@@ -447,21 +443,14 @@ impl SimulatedFleet {
                     self.give(node, Input::Tick);
                 }
             }
-            SimEvent::Reply { node, life, from, reply, details, rtt } => {
-                let (receiver, from) = (&mut self.nodes[node], address(from));
-                if let Some(engine) = receiver.engine.as_mut().filter(|_| receiver.life == life) {
-                    engine.hear_details(from, reply.head.as_ref(), details, self.now);
-                    self.give(node, Input::DigestAnswered { to: from, reply: *reply, rtt });
+            SimEvent::Reply { node, life, from, reply, rtt } => {
+                if self.nodes[node].life == life {
+                    let to = address(from);
+                    self.give(node, Input::DigestAnswered { to, reply: *reply, rtt });
                 }
             }
-            SimEvent::Ask { to, question, digest, details } => {
-                if let Some(engine) = &mut self.nodes[to].engine {
-                    engine.hear_details(
-                        digest.from.address,
-                        digest.head.as_ref(),
-                        details,
-                        self.now,
-                    );
+            SimEvent::Ask { to, question, digest } => {
+                if self.nodes[to].engine.is_some() {
                     self.give(to, Input::DigestReceived { ticket: question, digest: *digest });
                 } else {
                     self.fail(question);

@@ -4,14 +4,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
-use tradewind_model::protocol::digest::DigestDetails;
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::report_details::{
     IndirectReport, MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS,
     MAX_SUMMARY_BYTES, SignedSummary,
 };
 use tradewind_proto::codecs::{AtMost, Millis, Optional, ReadFirst, Reason};
-use tradewind_proto::convert::Field;
+use tradewind_proto::convert::{Codec, Field};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, message};
 
@@ -82,41 +82,71 @@ message!(
     read = |summary, _| field::at_most(summary.encoded.len(), MAX_SUMMARY_BYTES, "summaries")
 );
 message!(RejectedRule as RejectedJson { id, version, why = Reason });
-message!(DigestDetails as DetailsJson {
-    is_live: live,
-    sightings = Optional(AtMost(MAX_SIGHTINGS)),
-    buckets,
-    is_short: _,
-});
 
 impl DetailsJson {
-    /// Converts the details. In a short message, a `beacon` that matches `head` is moved into the
-    /// details in abbreviated form.
-    pub(super) fn of(
-        details: &DigestDetails,
-        head: Option<&SignedHead>,
-        beacon: &mut Option<Beacon>,
-    ) -> DetailsJson {
-        let is_of_head =
-            |it: &Beacon| head.is_some_and(|of| (of.head, of.key) == (it.head, it.key));
-        let short = beacon.take_if(|beacon| details.is_short && is_of_head(beacon));
+    /// Converts the optional fields of a digest. A short digest loses its `beacon` if that is sent
+    /// in abbreviated form.
+    pub(super) fn of_digest(digest: &mut Digest) -> DetailsJson {
+        // Receivers only forward indirect reports through a node that sends `sightings`, so a node
+        // sends the list even if it is empty.
+        let has_list = digest.is_live.is_some() || !digest.indirect_reports.is_empty();
+        let head = digest.head.as_ref();
 
-        let head_beacon =
-            short.map(|it| HeadBeaconJson { tick: it.tick, signature: it.signature.to_wire() });
-        DetailsJson { head_beacon, ..details.to_wire() }
-    }
-
-    /// Parses the details. Restores `beacon` if the details carry its abbreviated form.
-    pub(super) fn read(
-        self,
-        head: Option<&SignedHead>,
-        beacon: &mut Option<Beacon>,
-    ) -> Result<DigestDetails, WireError> {
-        if let Some(HeadBeaconJson { tick, ref signature }) = self.head_beacon {
-            let &SignedHead { head, key, .. } = field::required(head, "head")?;
-            let signature = Field::from_wire(signature, "signature")?;
-            *beacon = Some(Beacon { head, tick, key, signature });
+        DetailsJson {
+            live: digest.is_live,
+            sightings: has_list.then(|| digest.indirect_reports.to_wire()),
+            buckets: digest.buckets.to_wire(),
+            head_beacon: if digest.is_short { abbreviate(&mut digest.beacon, head) } else { None },
         }
-        Field::from_wire(&self, "details")
     }
+
+    /// Converts the optional fields of a reply, like `of_digest`.
+    pub(super) fn of_reply(reply: &mut DigestReply, is_short: bool) -> DetailsJson {
+        let head = reply.head.as_ref();
+
+        DetailsJson {
+            live: reply.is_live,
+            // A reply has no indirect reports, but needs the list for the same reason as a digest.
+            sightings: reply.is_live.is_some().then(Vec::new),
+            buckets: reply.buckets.to_wire(),
+            head_beacon: if is_short { abbreviate(&mut reply.beacon, head) } else { None },
+        }
+    }
+
+    /// Parses the optional fields into a digest that has all its other fields.
+    pub(super) fn complete_digest(&self, digest: &mut Digest) -> Result<(), WireError> {
+        digest.beacon = self.beacon(digest.head.as_ref())?.or(digest.beacon);
+        digest.is_live = self.live;
+        if let Some(reports) = &self.sightings {
+            digest.indirect_reports = AtMost(MAX_SIGHTINGS).read(reports, "sightings")?;
+        }
+        digest.buckets = Field::from_wire(&self.buckets, "buckets")?;
+        Ok(())
+    }
+
+    /// Parses the optional fields into a reply that has all its other fields.
+    pub(super) fn complete_reply(&self, reply: &mut DigestReply) -> Result<(), WireError> {
+        reply.beacon = self.beacon(reply.head.as_ref())?.or(reply.beacon);
+        reply.is_live = self.live;
+        reply.buckets = Field::from_wire(&self.buckets, "buckets")?;
+        Ok(())
+    }
+
+    /// Restores the beacon that the message carries in abbreviated form, if any.
+    fn beacon(&self, head: Option<&SignedHead>) -> Result<Option<Beacon>, WireError> {
+        let Some(HeadBeaconJson { tick, ref signature }) = self.head_beacon else {
+            return Ok(None);
+        };
+
+        let &SignedHead { head, key, .. } = field::required(head, "head")?;
+        let signature = Field::from_wire(signature, "signature")?;
+        Ok(Some(Beacon { head, tick, key, signature }))
+    }
+}
+
+/// Takes `beacon` and returns its abbreviated form, if it matches `head`.
+fn abbreviate(beacon: &mut Option<Beacon>, head: Option<&SignedHead>) -> Option<HeadBeaconJson> {
+    let head = head?;
+    let beacon = beacon.take_if(|beacon| (beacon.head, beacon.key) == (head.head, head.key))?;
+    Some(HeadBeaconJson { tick: beacon.tick, signature: beacon.signature.to_wire() })
 }

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tradewind_model::limits::DIGEST_VERSIONS;
-use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_proto::codecs::Limit;
 use tradewind_proto::convert::Field;
@@ -109,31 +109,33 @@ pub(super) struct ShortReplyJson {
 }
 
 message!(PeerCard as SenderJson { address: from, node, region });
+// `DetailsJson` converts the fields that are skipped here.
 message!(Digest as DigestJson {
-    from, cluster, head, beacon, overrides, versions, marks, orchestrator, purges
+    from, cluster, head, beacon, overrides, versions, marks, orchestrator, purges,
+    is_live: _, indirect_reports: _, buckets: _, is_short: _
 });
 message!(DigestReply as ReplyJson {
-    head, beacon, overrides, want = Limit(DIGEST_VERSIONS), newer, marks, orchestrator, purges
+    head, beacon, overrides, want = Limit(DIGEST_VERSIONS), newer, marks, orchestrator, purges,
+    is_live: _, buckets: _
 });
 
-pub fn digest_to_json(digest: &Digest, details: &DigestDetails) -> Vec<u8> {
+pub fn digest_to_json(digest: &Digest) -> Vec<u8> {
     let mut digest = digest.clone();
-    if details.is_short && digest.head.is_some() {
+    if digest.is_short && digest.head.is_some() {
         digest.cluster = None;
     }
 
-    let details = DetailsJson::of(details, digest.head.as_ref(), &mut digest.beacon);
+    let details = DetailsJson::of_digest(&mut digest);
     write(&MessageJson::<DigestJson> { body: digest.to_wire(), details })
 }
 
-pub fn digest_from_json(bytes: &[u8]) -> Result<(Digest, DigestDetails), WireError> {
+pub fn digest_from_json(bytes: &[u8]) -> Result<Digest, WireError> {
     let json = read::<DigestJson>(bytes, "digest");
     let json = json.map_err(|error| wrong_required_field(bytes).unwrap_or(error))?;
     let mut digest = Digest::from_wire(&json, "digest")?;
 
-    let details = read::<DetailsJson>(bytes, "digest")?;
-    let details = details.read(digest.head.as_ref(), &mut digest.beacon)?;
-    Ok((digest, details))
+    read::<DetailsJson>(bytes, "digest")?.complete_digest(&mut digest)?;
+    Ok(digest)
 }
 
 /// The first required field that is missing from a JSON object, or that has the wrong type.
@@ -150,11 +152,12 @@ fn wrong_required_field(bytes: &[u8]) -> Option<WireError> {
     check::<String>("from", from).or_else(|| check::<BTreeMap<String, u64>>("versions", versions))
 }
 
-/// Encodes the reply to the digest `to`.
-pub fn reply_to_json(mut reply: DigestReply, details: &DigestDetails, to: &Digest) -> Vec<u8> {
-    let same = details.is_short
+/// Encodes the reply to the digest `to`. The reply is short if both sides are nodes.
+pub fn reply_to_json(mut reply: DigestReply, to: &Digest) -> Vec<u8> {
+    let is_short = to.is_live.is_some() && reply.is_live.is_some();
+    let same = is_short
         && (reply.head, reply.overrides, reply.purges) == (to.head, to.overrides, to.purges);
-    let details = DetailsJson::of(details, reply.head.as_ref(), &mut reply.beacon);
+    let details = DetailsJson::of_reply(&mut reply, is_short);
 
     if same {
         reply.head = None;
@@ -167,10 +170,7 @@ pub fn reply_to_json(mut reply: DigestReply, details: &DigestDetails, to: &Diges
 }
 
 /// Decodes the reply to the digest `to`, which supplies the fields that a short reply leaves out.
-pub fn reply_from_json(
-    bytes: &[u8],
-    to: &Digest,
-) -> Result<(DigestReply, DigestDetails), WireError> {
+pub fn reply_from_json(bytes: &[u8], to: &Digest) -> Result<DigestReply, WireError> {
     let mut reply = DigestReply::from_wire(&read::<ReplyJson>(bytes, "reply")?, "reply")?;
     if read::<AgreementJson>(bytes, "reply")?.same {
         reply.head = to.head;
@@ -178,7 +178,6 @@ pub fn reply_from_json(
         reply.purges = to.purges;
     }
 
-    let details = read::<DetailsJson>(bytes, "reply")?;
-    let details = details.read(reply.head.as_ref(), &mut reply.beacon)?;
-    Ok((reply, details))
+    read::<DetailsJson>(bytes, "reply")?.complete_reply(&mut reply)?;
+    Ok(reply)
 }

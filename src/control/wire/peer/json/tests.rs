@@ -11,7 +11,7 @@ use tradewind_model::ledger::head::Beacon;
 use tradewind_model::ledger::override_buckets::OverrideBuckets;
 use tradewind_model::ledger::overrides::OverrideSummary;
 use tradewind_model::moment::WallTime;
-use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::peer::{NeighbourKind, PeerCard};
 use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
 use tradewind_model::{limits, samples};
@@ -40,6 +40,10 @@ fn digest() -> Digest {
         marks: vec![samples::override_of(None).mark()],
         orchestrator: String::new(),
         purges: None,
+        is_live: None,
+        indirect_reports: Vec::new(),
+        buckets: None,
+        is_short: false,
     }
 }
 
@@ -52,24 +56,16 @@ fn reply() -> DigestReply {
         newer: vec![(samples::id("blog"), samples::version(9))],
         marks: vec![samples::override_of(None).mark()],
         orchestrator: String::new(),
-        purges: None,
+        ..DigestReply::default()
     }
 }
 
-fn write_digest(digest: &Digest) -> Vec<u8> {
-    digest_to_json(digest, &DigestDetails::default())
-}
-
 fn write_reply(reply: &DigestReply) -> Vec<u8> {
-    reply_to_json(reply.clone(), &DigestDetails::default(), &digest())
-}
-
-fn read_digest(bytes: &[u8]) -> Result<Digest, WireError> {
-    digest_from_json(bytes).map(|(digest, _)| digest)
+    reply_to_json(reply.clone(), &digest())
 }
 
 fn read_reply(bytes: &[u8]) -> Result<DigestReply, WireError> {
-    reply_from_json(bytes, &digest()).map(|(reply, _)| reply)
+    reply_from_json(bytes, &digest())
 }
 
 fn neighbours() -> Vec<ListedNeighbour> {
@@ -132,7 +128,7 @@ fn golden(name: &str, bytes: &[u8]) {
 
 #[test]
 fn peer_json_matches_golden_files() {
-    golden("digest", &write_digest(&digest()));
+    golden("digest", &digest_to_json(&digest()));
     golden("reply", &write_reply(&reply()));
     golden("neighbours", &neighbour_list_to_json(&neighbours()));
     golden(
@@ -144,7 +140,7 @@ fn peer_json_matches_golden_files() {
 
 #[test]
 fn peer_json_messages_round_trip() {
-    assert_eq!(read_digest(&write_digest(&digest())), Ok(digest()));
+    assert_eq!(digest_from_json(&digest_to_json(&digest())), Ok(digest()));
     assert_eq!(read_reply(&write_reply(&reply())), Ok(reply()));
     assert_eq!(neighbour_list_from_json(&neighbour_list_to_json(&neighbours())), Ok(neighbours()));
     assert_eq!(
@@ -174,16 +170,21 @@ fn short_digest_format_is_lossless_at_half_size() {
     let digest = Digest { versions: Vec::new(), marks: Vec::new(), purges: Some(7), ..digest() };
     let Digest { head, beacon, overrides, purges, .. } = digest;
     let same = DigestReply { head, overrides, purges, ..DigestReply::default() };
-    let short = DigestDetails { is_short: true, ..DigestDetails::default() };
-    let length = |reply: &DigestReply, details| {
-        let (sent, answered) =
-            (digest_to_json(&digest, details), reply_to_json(reply.clone(), details, &digest));
-        assert_eq!(Digest { cluster: digest.cluster, ..read_digest(&sent).unwrap() }, digest);
-        assert_eq!(&reply_from_json(&answered, &digest).unwrap().0, reply);
+    let (short, long) = (true, false);
+    let length = |reply: &DigestReply, is_short: bool| {
+        let is_live = is_short.then_some(true);
+        let digest = Digest { is_live, ..digest.clone() };
+        let reply = DigestReply { is_live, ..reply.clone() };
+
+        let sent = digest_to_json(&Digest { is_short, ..digest.clone() });
+        let answered = reply_to_json(reply.clone(), &digest);
+
+        assert_eq!(Digest { cluster: digest.cluster, ..digest_from_json(&sent).unwrap() }, digest);
+        assert_eq!(reply_from_json(&answered, &digest).unwrap(), reply);
         sent.len() + answered.len()
     };
-    let (whole, long) = (DigestReply { beacon, ..same.clone() }, DigestDetails::default());
-    assert!(length(&same, &short) * 2 < length(&whole, &long));
+    let whole = DigestReply { beacon, ..same.clone() };
+    assert!(length(&same, short) * 2 < length(&whole, long));
 
     let of_other_key = Some(Beacon::sign(samples::head(), 9, &samples::key(9)));
     for differing in [
@@ -193,7 +194,7 @@ fn short_digest_format_is_lossless_at_half_size() {
         DigestReply { purges: Some(8), ..same.clone() },
         DigestReply { overrides: Some(OverrideSummary::default()), ..same },
     ] {
-        length(&differing, &short);
+        length(&differing, short);
     }
 }
 
@@ -203,9 +204,9 @@ fn optional_digest_fields_round_trip_within_limits() {
         let mut message = json!({"from": "http://10.0.0.9:1", "versions": {}});
         message.as_object_mut().unwrap().extend(details.as_object().unwrap().clone());
         let read = digest_from_json(message.to_string().as_bytes())?;
-        let written: Value = serde_json::from_slice(&digest_to_json(&read.0, &read.1)).unwrap();
+        let written: Value = serde_json::from_slice(&digest_to_json(&read)).unwrap();
         assert_eq!(written, message);
-        Ok(read.1)
+        Ok(read)
     };
 
     let rejected = json!([{"id": "x", "version": 2, "why": "no"}]);
@@ -215,8 +216,8 @@ fn optional_digest_fields_round_trip_within_limits() {
         {"node": "c", "ageMs": 900, "epoch": 1, "revision": 6},
     ]);
 
-    assert_eq!(with(json!({})), Ok(DigestDetails::default()));
-    assert_eq!(with(json!({"sightings": []})).unwrap().sightings, Some(Vec::new()));
+    assert_eq!(with(json!({})).unwrap().is_live, None);
+    assert_eq!(with(json!({"live": true, "sightings": []})).unwrap().indirect_reports, []);
     let all = with(json!({"live": false, "sightings": sightings, "buckets": "AAAAAAAAAQI="}));
     assert_eq!(all.unwrap().buckets, Some(OverrideBuckets(vec![0x102])));
 
@@ -228,6 +229,32 @@ fn optional_digest_fields_round_trip_within_limits() {
         (json!({"headBeacon": {"tick": 1, "signature": ""}}), WireError::Missing("head")),
     ] {
         assert_eq!(with(details), Err(error));
+    }
+}
+
+#[test]
+fn node_always_sends_list_of_indirect_reports() {
+    let digest = Digest { is_live: Some(false), ..digest() };
+    let reply = DigestReply { is_live: Some(false), ..reply() };
+
+    for written in [digest_to_json(&digest), reply_to_json(reply, &digest)] {
+        let message: Value = serde_json::from_slice(&written).unwrap();
+        assert_eq!(message["live"], false);
+        assert_eq!(message["sightings"], json!([]));
+    }
+}
+
+#[test]
+fn reply_is_short_only_between_nodes() {
+    for (asking, replying) in [(None, None), (None, Some(true)), (Some(true), None)] {
+        let digest = Digest { is_live: asking, ..digest() };
+        let reply = DigestReply { is_live: replying, overrides: digest.overrides, ..reply() };
+
+        let message: Value = serde_json::from_slice(&reply_to_json(reply, &digest)).unwrap();
+
+        assert!(message["head"].is_object(), "{message}");
+        assert!(message["beacon"].is_object(), "{message}");
+        assert_eq!(message.get("sightings").is_some(), replying.is_some(), "{message}");
     }
 }
 
@@ -244,7 +271,7 @@ fn validation_errors_convert_to_problem_document() {
 #[test]
 fn parses_minimal_peer_messages() {
     let text = br#"{"from": "http://10.0.0.9:1", "versions": {"shop-api": 7}, "later": [1]}"#;
-    let digest = read_digest(text).unwrap();
+    let digest = digest_from_json(text).unwrap();
     assert_eq!(digest.from, PeerCard::unknown(PeerAddr::parse("http://10.0.0.9:1").unwrap()));
     assert_eq!(digest.versions, [(samples::id("shop-api"), samples::version(7))]);
     assert_eq!((digest.head, digest.beacon, digest.overrides), (None, None, None));
@@ -259,7 +286,7 @@ fn digest_versions_must_be_positive_integers() {
         ["0", "-1", "7.0", "1e3", "\"7\"", "null", "9007199254740992", "99999999999999999999"]
     {
         let text = format!(r#"{{"from": "http://10.0.0.9:1", "versions": {{"a": {bad}}}}}"#);
-        assert!(read_digest(text.as_bytes()).is_err(), "{bad}");
+        assert!(digest_from_json(text.as_bytes()).is_err(), "{bad}");
         let text = format!(r#"{{"newer": {{"a": {bad}}}}}"#);
         assert!(read_reply(text.as_bytes()).is_err(), "{bad}");
     }
@@ -267,7 +294,7 @@ fn digest_versions_must_be_positive_integers() {
 
 #[test]
 fn digest_parse_error_identifies_invalid_field() {
-    let good: Value = serde_json::from_slice(&write_digest(&digest())).unwrap();
+    let good: Value = serde_json::from_slice(&digest_to_json(&digest())).unwrap();
     let long = "A".repeat(100);
     let cases = [
         ("/from", json!("http://peer:7500"), WireError::Invalid("from")),
@@ -292,7 +319,7 @@ fn digest_parse_error_identifies_invalid_field() {
     for (pointer, value, error) in cases {
         let mut bad = good.clone();
         *bad.pointer_mut(pointer).unwrap() = value;
-        assert_eq!(read_digest(bad.to_string().as_bytes()), Err(error), "{pointer}");
+        assert_eq!(digest_from_json(bad.to_string().as_bytes()), Err(error), "{pointer}");
     }
 }
 
@@ -301,7 +328,7 @@ fn peer_message_lists_are_bounded() {
     let versions: serde_json::Map<String, Value> =
         (0..=limits::DIGEST_VERSIONS).map(|at| (format!("r{at}"), json!(1))).collect();
     let text = json!({"from": "http://10.0.0.9:1", "versions": versions}).to_string();
-    assert_eq!(read_digest(text.as_bytes()), Err(WireError::TooLarge("versions")));
+    assert_eq!(digest_from_json(text.as_bytes()), Err(WireError::TooLarge("versions")));
 
     let want = vec!["a"; limits::DIGEST_VERSIONS + 1];
     let text = json!({ "want": want }).to_string();
@@ -325,7 +352,7 @@ fn oversized_digest_is_truncated_when_written() {
         (0..2000).map(|at| (samples::id(&format!("r{at}")), samples::version(1))).collect();
     long.marks = vec![long.marks[0].clone(); limits::OVERRIDE_MARKS + 1];
 
-    let read = read_digest(&write_digest(&long)).unwrap();
+    let read = digest_from_json(&digest_to_json(&long)).unwrap();
 
     assert_eq!(read.versions.len(), limits::DIGEST_VERSIONS);
     assert_eq!(read.marks.len(), limits::OVERRIDE_MARKS);
@@ -364,7 +391,7 @@ fn latency_parser_tolerates_out_of_range_values() {
 #[test]
 fn deeply_nested_json_is_rejected() {
     let text = format!(r#"{{"from": {}"#, "[".repeat(100_000));
-    assert!(read_digest(text.as_bytes()).is_err());
+    assert!(digest_from_json(text.as_bytes()).is_err());
     let text = format!(r#"{{"later": {}"#, "[".repeat(100_000));
     assert!(ProblemDocument::from_json(text.as_bytes()).is_err());
 }
@@ -388,7 +415,7 @@ fn any_json() -> impl Strategy<Value = Value> {
 }
 
 fn read_as_everything(bytes: &[u8]) {
-    let _ = read_digest(bytes);
+    let _ = digest_from_json(bytes);
     let _ = read_reply(bytes);
     let _ = neighbour_list_from_json(bytes);
     let _ = latency_info_from_json(bytes);
@@ -411,7 +438,7 @@ proptest! {
         which in any::<proptest::sample::Index>(),
         value in any_json(),
     ) {
-        for text in [write_digest(&digest()), write_reply(&reply()), problem().to_json()] {
+        for text in [digest_to_json(&digest()), write_reply(&reply()), problem().to_json()] {
             let mut document: Value = serde_json::from_slice(&text).unwrap();
             let members = document.as_object_mut().unwrap();
             let name = members.keys().nth(which.index(members.len())).unwrap().clone();
