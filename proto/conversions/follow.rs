@@ -41,11 +41,13 @@ message!(Welcome {
     beacon_interval: beacon_interval_ms = Millis,
     // An address in a newer format must not make the orchestrator's welcome invalid.
     peers = SkipInvalid,
-    takes_goodbye,
     reconnect_spread: reconnect_spread_ms = Millis,
     summary_interval: summary_interval_ms = Millis,
     orchestrators = AsIs,
-}, read = |_, message| field::valid(message.beacon_interval_ms > 0, "beacon_interval_ms"));
+},
+// A node may send its `Goodbye` only if this flag is set, so it always is.
+written = |_, message| message.takes_goodbye = true,
+read = |_, message| field::valid(message.beacon_interval_ms > 0, "beacon_interval_ms"));
 message!(SummaryBudget { interval: interval_ms = Millis, rules });
 message!(Settled as proto::SettledOverride { mark = Required, outcome, why = Reason });
 message!(RelayList as proto::Relays {

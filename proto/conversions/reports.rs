@@ -9,7 +9,7 @@ use tradewind_model::protocol::peer::NeighbourKind;
 use tradewind_model::protocol::report_details::{
     BalancerSettings, DetourLink, IndirectReport, MAX_LINKS, MAX_SIGHTED_REJECTIONS,
     MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, NeighbourLink, NodeLinks, NodeWarning, ProcessFigures,
-    ReportDetails, SignedSummary, TargetLink,
+    SignedSummary, TargetLink,
 };
 use tradewind_model::protocol::sync_source::SyncFailure;
 use tradewind_model::reports::latency::LatencySource;
@@ -17,8 +17,8 @@ use tradewind_model::rule::ports::NamedPort;
 
 use super::values::parsed;
 use crate::codecs::{
-    AsIs, AtMost, EmptyIsNone, Limit, Micros, Millis, Optional, ReadFirst, Reason, Required,
-    SkipInvalid,
+    AsIs, AtMost, EmptyIsNone, Limit, Micros, Millis, Optional, OrDefault, ReadFirst, Reason,
+    Required, SkipInvalid,
 };
 use crate::convert::Codec;
 use crate::{field, fields, message, v1 as proto};
@@ -37,10 +37,9 @@ message!(Report {
     requests = AsIs,
     alarm = Reason,
     neighbours,
-    purges,
-});
-message!(ReportDetails as proto::Report {
-    sightings = AtMost(MAX_SIGHTINGS),
+    // An orchestrator sends no purges to a node without this field, so it is sent even if empty.
+    purges = OrDefault,
+    indirect_reports: sightings = AtMost(MAX_SIGHTINGS),
     keeps_drain,
     balancer,
     ports = SkipInvalid,

@@ -107,7 +107,7 @@ impl Engine {
     }
 
     /// Returns the indirect reports that have not been forwarded to the orchestrator yet.
-    pub fn take_indirect_reports(&mut self, now: Moment) -> Vec<IndirectReport> {
+    pub(super) fn take_indirect_reports(&mut self, now: Moment) -> Vec<IndirectReport> {
         let reported =
             std::mem::replace(&mut self.indirect_reports.reported, self.indirect_reports.last);
         fit_into_message(self.indirect_reports.after(reported, now))

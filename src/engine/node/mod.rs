@@ -413,6 +413,7 @@ impl Engine {
         self.report_due = false;
         self.report_at = now + self.config.pace.report.mul_f64(self.rng.random_range(0.9..1.1));
 
+        let indirect_reports = self.take_indirect_reports(now);
         self.effects.push_back(Effect::SendReport(Report {
             accepted: self.replica.position(),
             active: self.active,
@@ -424,7 +425,14 @@ impl Engine {
             requests: self.served,
             alarm: self.replica.alarm.clone(),
             neighbours: self.neighbourhood.answering(),
-            purges: Some(self.purges.logs.positions().clone()),
+            purges: self.purges.logs.positions().clone(),
+            indirect_reports,
+            // The driver fills in the fields that describe the process.
+            keeps_drain: None,
+            ahead_of_beacon_ms: None,
+            links: None,
+            balancer: None,
+            ports: Vec::new(),
         }));
     }
 

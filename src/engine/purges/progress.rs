@@ -45,7 +45,7 @@ impl Progress {
         for follower in followers.iter().filter(|follower| !follower.shut_down) {
             let name = follower.hello.node.as_str();
             match follower.report.as_ref().map(|report| &report.purges) {
-                Some(Some(positions)) if positions.get(receipt.log) >= receipt.number => {
+                Some(positions) if positions.get(receipt.log) >= receipt.number => {
                     progress.applied += 1;
                 }
                 _ if follower.stream.is_none() && may_return(follower) => {

@@ -1,7 +1,7 @@
 //! Claims about nodes of groups that come and go.
 
 use tradewind_model::protocol::follow::Hello;
-use tradewind_model::protocol::report_details::{IndirectReport, ReportDetails};
+use tradewind_model::protocol::report_details::IndirectReport;
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
@@ -246,7 +246,7 @@ fn group_depends_on_old_key_until_tokens_are_replaced() {
 fn reports_expired_token_of_node_reachable_only_through_neighbours() {
     let (mut fleet, later) = (Fleet::of(&["a"]).restarted(), 2 * RETENTION);
     fleet.connect("b", member("b", 400), later);
-    let sighting = IndirectReport {
+    let indirect = IndirectReport {
         summaries: Vec::new(),
         has_alarm: false,
         node: id("a"),
@@ -254,9 +254,8 @@ fn reports_expired_token_of_node_reachable_only_through_neighbours() {
         position: at(1),
         rejected: Some(Vec::new()),
     };
-    let details = ReportDetails { sightings: vec![sighting], ..ReportDetails::default() };
 
-    fleet.followers.report_details(&id("b"), fleet.streams["b"], details, at(1), s(later));
+    fleet.followers.indirect_reports(&id("b"), vec![indirect], at(1), s(later));
     assert_eq!(fleet.sweep(later), ["a", "b"]);
 
     let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(later));

@@ -57,7 +57,6 @@ fn welcome(by: &PrivateKey, names: &[&str]) -> Welcome {
         fenced: false,
         beacon_interval: Duration::from_millis(500),
         peers: Vec::new(),
-        takes_goodbye: true,
         reconnect_spread: Duration::ZERO,
         summary_interval: Duration::ZERO,
         orchestrators: names.iter().map(ToString::to_string).collect(),

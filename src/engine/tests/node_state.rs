@@ -2,7 +2,7 @@
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::protocol::follow::{FeedState, RejectedRule, Report};
-use tradewind_model::protocol::report_details::{IndirectReport, ReportDetails};
+use tradewind_model::protocol::report_details::IndirectReport;
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
@@ -149,7 +149,6 @@ impl TwoNodeFleet {
         second: u64,
     ) {
         let b = NodeId::parse("b").unwrap();
-        let stream = self.followers.get(&b).unwrap().stream.unwrap();
         let sighting = IndirectReport {
             summaries: Vec::new(),
             has_alarm: false,
@@ -158,8 +157,7 @@ impl TwoNodeFleet {
             position: at(revision),
             rejected,
         };
-        let details = ReportDetails { sightings: vec![sighting], ..ReportDetails::default() };
-        self.followers.report_details(&b, stream, details, at(head), s(second));
+        self.followers.indirect_reports(&b, vec![sighting], at(head), s(second));
     }
 
     /// The kinds of the problems of `a`.
@@ -237,7 +235,7 @@ fn node_alarm_is_forwarded_by_neighbours() {
     let fed = fleet.followers.get(&fleet.a).unwrap().fed(s(20)).unwrap().clone();
     let stream = fleet.followers.get(&fed.by).unwrap().stream.unwrap();
     let sightings = vec![IndirectReport { has_alarm: true, ..fed.sighting }];
-    let details = ReportDetails { sightings, ..ReportDetails::default() };
-    fleet.followers.report_details(&fed.by, stream, details, at(1), s(21));
+    let carrying = Report { indirect_reports: sightings, ..report(1) };
+    fleet.followers.report(&fed.by, stream, carrying, at(1), s(21));
     assert_eq!(fleet.problems(1, 21), [FED, "alarm"]);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_model::protocol::report_details::ReportDetails;
+use tradewind_model::protocol::follow::Report;
 use tradewind_model::protocol::sync_source::SourceKind;
 use tradewind_model::samples;
 
@@ -184,8 +184,8 @@ fn reports_node_missing_proxy_flag_required_by_sync() {
     ] {
         let (mut followers, node) = (Followers::default(), samples::hello("fra1"));
         let stream = followers.hello(node.clone(), at(0)).unwrap().0;
-        let details = ReportDetails { balancer: of_node, ..ReportDetails::default() };
-        followers.report_details(&node.node, stream, details, samples::at(0), at(1));
+        let status = Report { balancer: of_node, ..samples::report(0) };
+        followers.report(&node.node, stream, status, samples::at(0), at(1));
 
         let mut sources = SyncSources::new(at(0));
         let report = SyncReport { balancer: needed, ..without_warnings(working()) };

@@ -6,7 +6,6 @@
 
 use super::follow::{Hello, RelayList, RelayNode, Report, Settled, Welcome};
 use super::purge_batch::PurgeUpdate;
-use super::report_details::ReportDetails;
 use crate::ledger::delta::Delta;
 use crate::ledger::head::Beacon;
 use crate::ledger::key::KeyLink;
@@ -21,13 +20,12 @@ pub enum FromNode {
     /// The first message of a stream.
     Hello(Box<Hello>),
     /// The state of the node's rules, process and neighbours.
-    Report(Box<Report>, ReportDetails),
+    Report(Box<Report>),
     /// Overrides for the orchestrator to adopt.
     HandIn(Vec<Override>),
     /// The node's whole ledger, in response to `LedgerRequest`.
     Ledger(Delta),
-    /// The node is shutting down, and no other process takes over. Sent only if
-    /// `Welcome::takes_goodbye` is set.
+    /// The node is shutting down, and no other process takes over.
     Goodbye,
     /// A summary of the node's recent requests.
     Traffic(Box<TrafficSummary>),

@@ -5,13 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::purge::PurgePositions;
+use super::report_details::{BalancerSettings, IndirectReport, NodeLinks};
 use crate::ids::{ClusterId, NodeId, PeerAddr, RuleId, Version};
 use crate::ledger::head::{Position, SignedHead};
 use crate::ledger::key::PublicKey;
 use crate::ledger::overrides::{AuthorCertificate, OverrideMark};
+use crate::rule::ports::NamedPort;
 use crate::words;
 
 /// The first message of a stream, with the node's identity, capabilities and ledger head.
@@ -116,8 +119,6 @@ pub struct Welcome {
     pub beacon_interval: Duration,
     /// The addresses of some connected nodes, for a node that knows no peer yet.
     pub peers: Vec<PeerAddr>,
-    /// Whether the orchestrator understands `FromNode::Goodbye`.
-    pub takes_goodbye: bool,
     /// The period over which nodes should spread their attempts to reconnect. Zero if unspecified.
     pub reconnect_spread: Duration,
     /// The time between two traffic summaries. Zero turns summaries off.
@@ -127,6 +128,9 @@ pub struct Welcome {
 }
 
 /// A node's status, which it sends after each change and about once a second.
+///
+/// The fields from `indirect_reports` on are empty in the first report that an orchestrator passes
+/// on to another, because it keeps them apart from the node's latest report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     /// The ledger position that the node has stored.
@@ -151,8 +155,21 @@ pub struct Report {
     /// The number of the node's neighbours. `None` if it is not reported, or the node is configured
     /// to have none.
     pub neighbours: Option<u32>,
-    /// The purges that the node's cache has applied. `None` from releases without a cache.
-    pub purges: Option<PurgePositions>,
+    /// The purges that the node's cache has applied.
+    pub purges: PurgePositions,
+    /// The state of other nodes whose own reports may not reach the orchestrator.
+    pub indirect_reports: Vec<IndirectReport>,
+    /// Whether the node stays drained after a restart.
+    pub keeps_drain: Option<bool>,
+    /// How far the node's clock was ahead of the time in the orchestrator's newest heartbeat, when
+    /// that arrived.
+    pub ahead_of_beacon_ms: Option<i64>,
+    /// The node's neighbours and targets. They are included only once every few seconds.
+    pub links: Option<Arc<NodeLinks>>,
+    /// How the node learns client addresses from a load balancer.
+    pub balancer: Option<BalancerSettings>,
+    /// The node's named ports, from `--port`.
+    pub ports: Vec<NamedPort>,
 }
 
 /// A rule version that a node could not activate. The previous version keeps serving.

@@ -1,8 +1,5 @@
-//! The part of a node's report that is about its process and its neighbours.
-//!
-//! The engine makes the other part, `Report`, which is about the rules.
+//! The parts of a node's `Report` that describe its process, its neighbours and its targets.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,25 +9,6 @@ use crate::ids::NodeId;
 use crate::ledger::head::Position;
 use crate::ledger::key::{Domain, PrivateKey, PublicKey, Signature};
 use crate::moment::WallTime;
-use crate::rule::ports::NamedPort;
-
-/// The fields that the node's driver adds to the engine's report. All are empty in reports of earlier releases.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReportDetails {
-    /// The state of other nodes whose own reports may not reach the orchestrator.
-    pub sightings: Vec<IndirectReport>,
-    /// Whether the node stays drained after a restart.
-    pub keeps_drain: Option<bool>,
-    /// How far the node's clock was ahead of the time in the orchestrator's newest heartbeat, when
-    /// that arrived.
-    pub ahead_of_beacon_ms: Option<i64>,
-    /// The node's neighbours and targets. They are included only once every few seconds.
-    pub links: Option<Arc<NodeLinks>>,
-    /// How the node learns client addresses from a load balancer.
-    pub balancer: Option<BalancerSettings>,
-    /// The node's named ports, from `--port`.
-    pub ports: Vec<NamedPort>,
-}
 
 /// The ways in which a proxy learns the client's address from a load balancer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +39,7 @@ pub struct NodeLinks {
     pub has_more_targets: bool,
     /// Up to `MAX_LINKS` detours that the node uses.
     pub detours: Vec<DetourLink>,
-    /// The node's resource usage. `None` from releases up to 0.3.0.
+    /// The node's resource usage, if it is reported.
     pub process: Option<ProcessFigures>,
     /// The node's warnings about itself, with at most one of each kind.
     pub warnings: Vec<NodeWarning>,

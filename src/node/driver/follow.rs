@@ -42,8 +42,6 @@ struct RunningStream {
     phase: StreamPhase,
     outgoing: mpsc::Sender<FromNode>,
     task: JoinHandle<()>,
-    /// Whether the orchestrator's release understands `Goodbye`.
-    takes_goodbye: bool,
     since: Moment,
 }
 
@@ -95,7 +93,6 @@ impl Follow {
             phase: StreamPhase::Opening,
             outgoing,
             task,
-            takes_goodbye: false,
             since: now,
         };
         if let Some(old) = self.stream.replace(stream) {
@@ -104,10 +101,9 @@ impl Follow {
     }
 
     /// Records the orchestrator's `Welcome`, which the engine has not checked yet.
-    pub(crate) fn answered(&mut self, ticket: Ticket, takes_goodbye: bool) {
+    pub(crate) fn answered(&mut self, ticket: Ticket) {
         if let Some(stream) = self.stream_of(ticket) {
             stream.phase = StreamPhase::Answered;
-            stream.takes_goodbye = takes_goodbye;
         }
     }
 
@@ -201,9 +197,9 @@ impl Follow {
     /// Closes the stream at shutdown. Sends a `Goodbye` first, unless another process takes over.
     pub(crate) async fn stop(&mut self, end: EndCause) {
         let Some(stream) = self.stream.take() else { return };
-        let RunningStream { phase, outgoing, mut task, takes_goodbye, .. } = stream;
+        let RunningStream { phase, outgoing, mut task, .. } = stream;
 
-        if end == EndCause::ForGood && phase == StreamPhase::Following && takes_goodbye {
+        if end == EndCause::ForGood && phase == StreamPhase::Following {
             let closed = async {
                 if outgoing.send(FromNode::Goodbye).await.is_ok() {
                     drop(outgoing);
@@ -274,7 +270,6 @@ mod tests {
             phase: StreamPhase::Opening,
             outgoing,
             task: tokio::spawn(async {}),
-            takes_goodbye: false,
             since: Moment::START,
         };
         let mut follow = Follow { stream: Some(stream), ..Follow::default() };
@@ -282,7 +277,7 @@ mod tests {
         follow.send(FromNode::Usage(Vec::new()));
         assert!(sent.try_recv().is_err());
 
-        follow.answered(Ticket(1), false);
+        follow.answered(Ticket(1));
         follow.send(FromNode::Usage(Vec::new()));
         assert!(sent.try_recv().is_ok());
     }

@@ -18,7 +18,7 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::digest::Digest;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::Report;
-use tradewind_model::protocol::report_details::{MAX_SUMMARY_BYTES, NodeLinks, ReportDetails};
+use tradewind_model::protocol::report_details::{MAX_SUMMARY_BYTES, NodeLinks};
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
@@ -206,7 +206,7 @@ impl NodeDriver {
         match &input {
             Input::StreamOpened { ticket, welcome } => {
                 answered = Some(*ticket);
-                self.follow.answered(*ticket, welcome.takes_goodbye);
+                self.follow.answered(*ticket);
                 self.summary_budget = SummaryBudget::of_interval(welcome.summary_interval);
             }
             Input::FileRead { .. } => self.problems.rules_missing = None,
@@ -340,15 +340,13 @@ impl NodeDriver {
         }
 
         let now = self.clock.now();
-        let details = ReportDetails {
-            sightings: self.engine.take_indirect_reports(now),
-            keeps_drain: Some(self.kept_drain.is_set()),
-            balancer: Some(self.clients.balancer),
-            ports: self.clients.ports.clone(),
-            links: self.links.take(),
-            ahead_of_beacon_ms: self.view.load().ahead_of_beacon_ms(now, self.clock.wall()),
-        };
-        self.follow.send(FromNode::Report(Box::new(report), details));
+        report.keeps_drain = Some(self.kept_drain.is_set());
+        report.ahead_of_beacon_ms = self.view.load().ahead_of_beacon_ms(now, self.clock.wall());
+        report.links = self.links.take();
+        report.balancer = Some(self.clients.balancer);
+        report.ports.clone_from(&self.clients.ports);
+
+        self.follow.send(FromNode::Report(Box::new(report)));
     }
 
     fn measure(&self, urls: Vec<Arc<str>>) {

@@ -78,7 +78,6 @@ impl MockFleet {
             fenced: false,
             beacon_interval: BEACON_INTERVAL,
             peers: Vec::new(),
-            takes_goodbye: false,
             reconnect_spread: Duration::from_millis(1),
             summary_interval: Duration::ZERO,
             orchestrators: self.urls.lock().unwrap().clone(),
@@ -140,7 +139,7 @@ pub(super) fn options(data: &Path, first: SocketAddr) -> NodeOptions {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     NodeOptions {
         control_certificates: None,
-        release: "0.2.0",
+        release: "1.2.3",
         id: NodeId::parse("a").unwrap(),
         region: String::new(),
         zone: String::new(),

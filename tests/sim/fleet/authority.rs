@@ -109,7 +109,6 @@ impl Authority {
                 .take(16)
                 .map(|index| super::simulation::address(*index))
                 .collect(),
-            takes_goodbye: true,
             // It counts the node that it answers, as the orchestrator does.
             reconnect_spread: reconnect_spread(self.followers.len() + 1),
             summary_interval: Duration::ZERO,

@@ -8,6 +8,7 @@ use rand::RngExt;
 use tradewind_engine::Engine;
 use tradewind_engine::port::{Changed, Effect, Event as Told, Input, Ticket};
 use tradewind_model::ledger::overrides::Override;
+use tradewind_model::protocol::follow::Report;
 
 use super::simulation::{MS, SimEvent, SimulatedFleet, index_of};
 
@@ -46,7 +47,7 @@ impl SimulatedFleet {
             }
             // There is only one orchestrator, so there is nothing to measure.
             Effect::MeasureOrchestrators(_) => {}
-            Effect::SendReport(_) => self.report(index),
+            Effect::SendReport(report) => self.report(index, report),
             Effect::SendLedger(ledger) => {
                 let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
                 let ledger = Box::new(ledger);
@@ -101,10 +102,9 @@ impl SimulatedFleet {
         }
     }
 
-    fn report(&mut self, index: usize) {
-        let Some(engine) = &mut self.nodes[index].engine else { return };
+    fn report(&mut self, index: usize, report: Report) {
         let arrives = !self.faults.black_holes.contains(&index);
-        for indirect in engine.take_indirect_reports(self.now).into_iter().filter(|_| arrives) {
+        for indirect in report.indirect_reports.into_iter().filter(|_| arrives) {
             let sighted = self.counts.sighted.entry(indirect.node).or_default();
             sighted.push((self.now, indirect.position));
         }

@@ -120,7 +120,7 @@ impl SimulatedFleet {
             }
             Effect::SendReport(report) => {
                 if let Some(follower) = self.authority.followers.get(&index) {
-                    let (ticket, positions) = (follower.ticket, report.purges.clone().unwrap());
+                    let (ticket, positions) = (follower.ticket, report.purges.clone());
                     self.send_to_authority(
                         index,
                         PurgeEvent::Report { node: index, ticket, positions },

@@ -27,11 +27,7 @@ pub fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
     use follow_request::Kind;
     let kinds = match said {
         FromNode::Hello(hello) => vec![Kind::Hello((&**hello).into())],
-        FromNode::Report(report, details) => {
-            let mut message = report.to_wire();
-            details.write_into(&mut message);
-            vec![Kind::Report(message)]
-        }
+        FromNode::Report(report) => vec![Kind::Report(report.to_wire())],
         FromNode::HandIn(overrides) => hand_ins(overrides).map(Kind::HandIn).collect(),
         FromNode::Ledger(delta) => delta_to_parts(delta)
             .map(|part| Kind::Ledger(proto::LedgerAnswer { part: Some(part) }))
@@ -160,10 +156,8 @@ impl NodeReader {
         let said = match &message.kind {
             None => return Ok(None),
             Some(Kind::Hello(hello)) => FromNode::Hello(Box::new(hello.try_into()?)),
-            Some(Kind::Report(fields)) => {
-                let report = Field::from_wire(fields, "report")?;
-                let details = Field::from_wire(fields, "report")?;
-                FromNode::Report(Box::new(report), details)
+            Some(Kind::Report(report)) => {
+                FromNode::Report(Box::new(Field::from_wire(report, "report")?))
             }
             Some(Kind::HandIn(hand_in)) => {
                 let count = self.handed_in.len() + hand_in.overrides.len();

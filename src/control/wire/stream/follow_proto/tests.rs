@@ -29,7 +29,7 @@ fn hello() -> Hello {
         caches: true,
         head: Some(samples::signed_head()),
         key: samples::key(3).public(),
-        program_version: "0.1.0".into(),
+        program_version: "1.2.3".into(),
         link_serial: 2,
         takes_drain_order: true,
         rule_format: 1,
@@ -51,7 +51,9 @@ fn report() -> Report {
         requests: 12,
         alarm: "fork".into(),
         neighbours: Some(0),
-        purges: None,
+        keeps_drain: Some(true),
+        ahead_of_beacon_ms: Some(-3),
+        ..samples::report(1)
     }
 }
 
@@ -71,7 +73,7 @@ fn node_stream_messages_round_trip() {
     let said = [
         FromNode::Hello(Box::new(hello())),
         FromNode::Hello(Box::new(bare)),
-        FromNode::Report(Box::new(report()), Default::default()),
+        FromNode::Report(Box::new(report())),
         FromNode::HandIn(vec![samples::override_of(None), samples::override_of(Some(b"x"))]),
         FromNode::HandIn(Vec::new()),
         FromNode::Ledger(large()),
@@ -88,24 +90,39 @@ fn node_stream_messages_round_trip() {
     }
 }
 
-#[test]
-fn orchestrator_stream_messages_round_trip() {
-    use SettledOutcome::{Adopted, Conflict, Refused, Void};
-    let welcome = Welcome {
+fn welcome() -> Welcome {
+    Welcome {
         cluster: samples::cluster(),
         key: samples::key(1).public(),
         certificate: Some(samples::certificate()),
         fenced: true,
         beacon_interval: Duration::from_secs(1),
         peers: vec![PeerAddr(([10, 0, 0, 9], 7500).into())],
-        takes_goodbye: true,
         reconnect_spread: Duration::from_millis(100),
         summary_interval: Duration::from_secs(2),
         orchestrators: vec!["http://10.0.0.1:7400".into(), "http://two.example:7400".into()],
-    };
+    }
+}
 
+#[test]
+fn welcome_always_permits_goodbye() {
+    let message: proto::Welcome = welcome().to_wire();
+
+    assert!(message.takes_goodbye);
+}
+
+#[test]
+fn report_always_has_purge_positions() {
+    let message: proto::Report = report().to_wire();
+
+    assert_eq!(message.purges, Some(proto::PurgePositions::default()));
+}
+
+#[test]
+fn orchestrator_stream_messages_round_trip() {
+    use SettledOutcome::{Adopted, Conflict, Refused, Void};
     let said = [
-        FromOrchestrator::Welcome(Box::new(welcome)),
+        FromOrchestrator::Welcome(Box::new(welcome())),
         FromOrchestrator::Delta(large()),
         FromOrchestrator::Beacon(samples::beacon()),
         FromOrchestrator::Link(samples::link()),
