@@ -15,7 +15,7 @@ use tradewind_model::reports::traffic::Figures;
 
 use super::super::times::TIMES;
 
-/// The latest reports of all nodes that support rollouts.
+/// The latest reports of all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct RolloutTraffic {
     nodes: BTreeMap<NodeId, NodeRollouts>,

@@ -192,10 +192,6 @@ fn refusal(status: u16, body: &[u8]) -> SeedError {
         TOKEN_REVOKED => SeedError::Revoked(detail),
         TOKEN_REFUSED => SeedError::Refused(detail),
         TOKEN_UNKNOWN | NO_SEED => SeedError::Unavailable(detail),
-        "unauthorized" => SeedError::Unavailable(
-            "the seed node's release does not support provisional nodes; upgrade the seed node"
-                .to_owned(),
-        ),
         _ => SeedError::Unavailable(format!("the seed node returned {status}: {detail}")),
     }
 }
@@ -219,12 +215,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unauthorized_from_older_release_does_not_invalidate_token() {
+    fn only_revocation_and_refusal_invalidate_token() {
         let of =
             |code: &str| refusal(401, format!(r#"{{"code":"{code}","detail":"x"}}"#).as_bytes());
-        assert!(
-            matches!(of("unauthorized"), SeedError::Unavailable(why) if why.contains("upgrade"))
-        );
+        assert!(matches!(of("unauthorized"), SeedError::Unavailable(_)));
         assert!(matches!(of(TOKEN_UNKNOWN), SeedError::Unavailable(_)));
         assert!(matches!(of(TOKEN_REVOKED), SeedError::Revoked(_)));
         assert!(matches!(of(TOKEN_REFUSED), SeedError::Refused(_)));

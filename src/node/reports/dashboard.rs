@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 use tradewind_control::port::signature::Signer;
 use tradewind_control::wire::fleet::document::{ForwardedDocument, Source};
 use tradewind_control::wire::fleet::outline::{self, FleetOutline, WantedDocument};
-use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
+use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::rules::safety::hazard::Hazard;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId};
@@ -175,9 +175,7 @@ impl FleetPage {
                 selection,
                 WantedDocument::Cached,
             ));
-            // Use the response only if it is a list, because an older orchestrator ignores the
-            // selection.
-            if let Some(text) = text.filter(|it| serde_json::from_str::<FleetList>(it).is_ok()) {
+            if let Some(text) = text {
                 return text.into();
             }
         }
@@ -396,8 +394,7 @@ impl FleetPage {
             let mut state = self.state();
             let now = self.clock.now();
 
-            // Record whether the neighbour is running. An error status shows that too, since an
-            // earlier release may not serve summaries.
+            // Record whether the neighbour is running. An error status shows that too.
             let runs = matches!(answer, Ok(Ok(_) | Err(PeerError::Status(_))));
             if let Some(known) = state.neighbours.get_mut(&node) {
                 known.silent = if runs { None } else { known.silent.or(Some(now)) };

@@ -10,7 +10,6 @@ use std::io;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 use tradewind_control::wire::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
-use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 
 use crate::view::Revocation;
 
@@ -129,11 +128,7 @@ impl FollowFailure {
 
 /// Whether the orchestrator refuses this node's certificate as revoked.
 fn is_revoked(status: &Status) -> bool {
-    match status.get_details_error_info() {
-        Some(info) => info.reason == REASON_REVOKED,
-        // Older releases send only the message, without error details.
-        None => status.message() == REVOKED_CERTIFICATE,
-    }
+    status.get_details_error_info().is_some_and(|info| info.reason == REASON_REVOKED)
 }
 
 /// Whether the server speaks another protocol: HTTP without gRPC, or no HTTP/2.

@@ -25,8 +25,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of a call that consumes a single-use token. It is longer than an orchestrator waits
 /// for its store, because giving up early could leave the token used up and a retry refused.
 const SINGLE_USE_TIMEOUT: Duration = Duration::from_secs(30);
-const NO_GROUPS: &str =
-    "the orchestrator's release does not support node groups; upgrade the orchestrator";
 
 /// A connection to the identity service of one orchestrator.
 pub(crate) struct IdentityClient {
@@ -90,7 +88,7 @@ impl IdentityClient {
         let answer = tokio::time::timeout(timeout, self.client.join(request))
             .await
             .map_err(timeout_error)?;
-        let answer = answer.map_err(|status| join_error(&status, is_of_group))?;
+        let answer = answer.map_err(|status| join_error(&status))?;
         Ok(certificates(&answer.get_ref().certificates))
     }
 
@@ -110,11 +108,10 @@ impl IdentityClient {
     }
 }
 
-fn join_error(status: &Status, is_of_group: bool) -> CallError {
+fn join_error(status: &Status) -> CallError {
     let message = status.message().to_owned();
     match status.code() {
         _ if is_not_grpc(status) => CallError::Unavailable(NOT_GRPC.to_owned()),
-        Code::Unauthenticated if is_of_group => CallError::Incompatible(NO_GROUPS.to_owned()),
         Code::Unauthenticated | Code::PermissionDenied | Code::InvalidArgument => {
             CallError::Refused(message)
         }
@@ -147,14 +144,12 @@ mod tests {
     #[test]
     fn join_is_refused_only_on_token_errors() {
         let refused = CallError::Refused("why".to_owned());
-        assert_eq!(join_error(&Status::unauthenticated("why"), false), refused);
-        assert_eq!(join_error(&Status::permission_denied("why"), true), refused);
-        let of_earlier_release = join_error(&Status::unauthenticated("why"), true);
-        assert_eq!(of_earlier_release, CallError::Incompatible(NO_GROUPS.to_owned()));
+        assert_eq!(join_error(&Status::unauthenticated("why")), refused);
+        assert_eq!(join_error(&Status::permission_denied("why")), refused);
         // A store without a majority, a fence, and the 401 of a server that is not an orchestrator.
         let not_grpc = Status::unauthenticated("grpc-status header missing, mapped from 401");
         for status in [Status::unavailable(""), Status::failed_precondition(""), not_grpc] {
-            assert!(matches!(join_error(&status, false), CallError::Unavailable(_)), "{status}");
+            assert!(matches!(join_error(&status), CallError::Unavailable(_)), "{status}");
             assert!(matches!(renewal_error(&status), CallError::Unavailable(_)), "{status}");
         }
     }

@@ -108,8 +108,7 @@ impl HandshakeProgress {
         }
     }
 
-    /// Records that the orchestrator has named its cluster, or has refused the node for belonging
-    /// to another.
+    /// Records that the orchestrator has named its cluster.
     pub(super) fn answered(&self) {
         self.answered.store(true, Relaxed);
     }

@@ -23,7 +23,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
@@ -185,14 +185,7 @@ async fn connect_and_receive(
 
     match receiver.forward(messages).await {
         Ok(()) => FollowFailure::transient("the orchestrator closed the stream"),
-        Err(status) => {
-            if status.code() == Code::FailedPrecondition {
-                // Treat this as the response of another cluster. The first release refuses nodes of
-                // other clusters this way, without a `Welcome`.
-                receiver.progress.answered();
-            }
-            FollowFailure::of_stream(&status)
-        }
+        Err(status) => FollowFailure::of_stream(&status),
     }
 }
 
