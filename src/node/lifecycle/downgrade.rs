@@ -1,15 +1,11 @@
-//! Decides whether the program that asks for a hot restart understands the rules that protect this
-//! node's hosts.
+//! Decides whether the program that asks for a hot restart is new enough to take over.
 //!
-//! A program that does not understand a protecting rule either serves its hosts unprotected or answers
-//! 503, depending on its release.
+//! It must have a supported rule format, and understand the rules that protect this node's hosts.
+//! A program that does not understand a protecting rule responds with 503 for that rule's hosts.
 
-use std::time::Duration;
-
-use tokio::process::Command;
 use tradewind_model::ids::RuleId;
+use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_platform::os;
 use tradewind_rules::wire::rollout_proto::versions;
 use tradewind_rules::wire::version::RuleVersion;
 
@@ -17,28 +13,20 @@ use crate::activation::RuleState;
 use crate::blocking::run_blocking;
 use crate::peer_server::PeerState;
 
-/// The rule format of 0.2.0, the last release that does not announce its format in a hot restart.
-const FORMAT_OF_0_2: u32 = 6;
-/// How long a program may take to print its version.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The reason for refusing a program whose rule format is unknown or below `LOWEST_RULE_FORMAT`.
+pub(super) const UNSUPPORTED: &str =
+    "the new binary is too old to take over in a hot restart; use release 0.7.0 or later";
 
-/// Returns the reason if the process `pid` must not take over. `stated` is the rule format that the
-/// process has announced, if any.
-pub(super) async fn refusal(
-    server: &PeerState,
-    stated: Option<u32>,
-    pid: Option<i32>,
-) -> Option<String> {
-    if stated >= Some(RULE_FORMAT) {
+/// Returns the reason if a program with this rule format must not take over.
+pub(super) fn refusal(server: &PeerState, format: u32) -> Option<String> {
+    if format < LOWEST_RULE_FORMAT {
+        return Some(UNSUPPORTED.to_owned());
+    }
+    if format >= RULE_FORMAT {
         return None;
     }
 
     let (needed, rule) = run_blocking(|| newest_protection(server))?;
-    let format = match stated {
-        Some(format) => format,
-        None => format_of_release(&version_of(pid).await.unwrap_or_default()),
-    };
-
     (format < needed).then(|| {
         format!(
             "the new binary is an older release that cannot enforce the access restrictions in \
@@ -61,29 +49,4 @@ fn newest_protection(server: &PeerState) -> Option<(u32, RuleId)> {
 
     let rules = set.ids().into_iter().filter_map(needed);
     rules.filter(|(_, id)| !matches!(server.activator.rule_state(id), RuleState::NotHere)).max()
-}
-
-/// Runs the executable of process `pid` with `--version`, and returns its output. The process is
-/// already known to belong to this user or to root.
-async fn version_of(pid: Option<i32>) -> Option<String> {
-    let mut command = Command::new(os::proc_path(&format!("{}/exe", pid?))?);
-    let output = command.arg("--version").kill_on_drop(true).output();
-    String::from_utf8(tokio::time::timeout(VERSION_TIMEOUT, output).await.ok()?.ok()?.stdout).ok()
-}
-
-/// Infers the rule format from the output of `--version`. Returns 0 for an unknown program and for
-/// releases before 0.2.0, which cannot be relied on to enforce protection.
-fn format_of_release(version: &str) -> u32 {
-    if version.starts_with("tradewind 0.2.") { FORMAT_OF_0_2 } else { 0 }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rule_format_is_inferred_from_old_release_version() {
-        let versions = ["tradewind 0.2.0+71deb7d0\n", "tradewind 0.1.0\n", ""];
-        assert_eq!(versions.map(format_of_release), [6, 0, 0]);
-    }
 }

@@ -19,8 +19,8 @@
 //! and a *bridge*: a socket that leads to the old process. Existing HTTP/3 connections stay with
 //! the old process, so the new one forwards their datagrams over the bridge.
 //!
-//! The greeting carries one end of a socket pair, which earlier releases discard. On this side
-//! channel, the new process states its rule format, and the old process explains a refusal.
+//! The greeting carries one end of a socket pair. On this side channel, the new process states its
+//! rule format, and the old process explains a refusal.
 //!
 //! All calls block, each step with a deadline. Each side accepts only a process of the same user or
 //! of root.
@@ -44,6 +44,8 @@ use tradewind_model::rule::RULE_FORMAT;
 use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, InheritedSockets};
 use tradewind_platform::os;
 
+use super::downgrade::UNSUPPORTED;
+
 /// The old process, which still serves.
 pub struct OldProcess {
     stream: UnixStream,
@@ -56,9 +58,9 @@ pub struct OldProcess {
 pub(crate) struct NewProcess {
     pub(crate) stream: UnixStream,
     pub(crate) serves_http3: bool,
-    /// The rule format of the new process. Releases up to 0.2.0 do not state it.
-    pub(crate) rule_format: Option<u32>,
-    side_channel: Option<UnixStream>,
+    /// The rule format of the new process.
+    pub(crate) rule_format: u32,
+    side_channel: UnixStream,
 }
 
 /// No sockets were taken over. The old process keeps serving.
@@ -83,9 +85,10 @@ impl From<io::Error> for TakeError {
 /// serving. The HTTP/3 sockets are requested only if `http3` is set.
 pub fn take(
     path: &Path,
-    mut http3: bool,
+    http3: bool,
     prepare: impl FnOnce() -> Result<(), String>,
 ) -> Result<Option<(OldProcess, InheritedSockets)>, TakeError> {
+    let greeting = if http3 { GREETING_HTTP3 } else { GREETING };
     let mut attempts = 1;
     let mut prepare = Some(prepare);
 
@@ -93,11 +96,6 @@ pub fn take(
         let received = connect(path).map_err(TakeError::Io).and_then(|stream| {
             // `prepare` may be slow, so a retry does not repeat it.
             prepare.take().map_or(Ok(()), |prepare| prepare()).map_err(TakeError::Unprepared)?;
-
-            // An earlier release closes the connection on the HTTP/3 greeting, so a retry sends the
-            // plain greeting.
-            let greeting = if http3 { GREETING_HTTP3 } else { GREETING };
-            http3 = false;
             Ok(request(stream, path, greeting)?)
         });
 
@@ -297,25 +295,22 @@ impl NewProcess {
             _ => return Err(io::ErrorKind::InvalidData.into()),
         };
 
-        let mut side_channel = handles.pop().map(UnixStream::from);
-        let mut rule_format = None;
-        if let Some(channel) = &mut side_channel {
-            // The format was written before the greeting, so reading it need not block.
-            channel.set_nonblocking(true)?;
-            let mut bytes = [0; size_of::<u32>()];
-            channel.read_exact(&mut bytes)?;
-            rule_format = Some(u32::from_be_bytes(bytes));
-        }
+        let side_channel = handles.pop().ok_or_else(|| io::Error::other(UNSUPPORTED))?;
+        let mut side_channel = UnixStream::from(side_channel);
+
+        // The format was written before the greeting, so reading it need not block.
+        side_channel.set_nonblocking(true)?;
+        let mut bytes = [0; size_of::<u32>()];
+        side_channel.read_exact(&mut bytes)?;
+        let rule_format = u32::from_be_bytes(bytes);
 
         Ok(NewProcess { stream, serves_http3, rule_format, side_channel })
     }
 
     /// Aborts the hot restart before any socket is sent, and returns the reason as an error.
-    pub(crate) fn refuse(self, why: String) -> io::Error {
-        if let Some(mut channel) = self.side_channel {
-            // The new process may be gone.
-            let _ = channel.write_all(why.as_bytes());
-        }
+    pub(crate) fn refuse(mut self, why: String) -> io::Error {
+        // The new process may be gone.
+        let _ = self.side_channel.write_all(why.as_bytes());
         io::Error::other(why)
     }
 }
@@ -416,8 +411,7 @@ const GREETING: &[u8; 22] = b"tradewind hand-over 1\n";
 /// The greeting of a process that also takes over the HTTP/3 sockets.
 const GREETING_HTTP3: &[u8; 22] = b"tradewind hand-over 2\n";
 const SERVING: &[u8; 8] = b"serving\n";
-/// Sent instead of `SERVING` by a process without rules. An old process of an earlier release then
-/// keeps serving.
+/// Sent instead of `SERVING` by a process without rules.
 const EMPTY: &[u8; 8] = b"norules\n";
 const STOPPING: &[u8] = b"leaving\n";
 /// Marks a message with sockets; another message follows.
@@ -533,7 +527,7 @@ mod tests {
         let handover = tokio::net::UnixListener::bind(&path).unwrap();
         let taken = std::thread::spawn(move || take(&path, true, || Ok(())));
         let new = NewProcess::accept(handover.accept().await.unwrap().0).unwrap();
-        assert_eq!((new.rule_format, new.serves_http3), (Some(RULE_FORMAT), true));
+        assert_eq!((new.rule_format, new.serves_http3), (RULE_FORMAT, true));
         new.refuse("it is too old".to_owned());
         let Err(TakeError::Io(error)) = taken.join().unwrap() else { panic!("it is refused") };
         assert_eq!(error.to_string(), "it is too old");

@@ -164,9 +164,8 @@ impl HandedOver<'_> {
     }
 
     async fn give(&self, stream: UnixStream) -> io::Result<()> {
-        let pid = stream.peer_cred()?.pid();
         let new = tokio::task::spawn_blocking(|| NewProcess::accept(stream)).await??;
-        if let Some(why) = downgrade::refusal(self.server, new.rule_format, pid).await {
+        if let Some(why) = downgrade::refusal(self.server, new.rule_format) {
             return Err(new.refuse(why));
         }
 

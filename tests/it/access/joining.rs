@@ -199,9 +199,9 @@ fn cloned_node_needs_valid_token_to_get_new_identity() {
 #[ignore = "slow"]
 fn hot_restart_or_moved_node_is_not_treated_as_clone() {
     let cluster = Cluster::start();
-    let socket = cluster.home.path().join("hand-over").display().to_string();
+    let socket = cluster.home.path().join("hot-restart").display().to_string();
     let mut node =
-        Node::start(&cluster, "a", &group_token(&cluster, &[]), &["--hand-over", &socket]);
+        Node::start(&cluster, "a", &group_token(&cluster, &[]), &["--hot-restart", &socket]);
     let name = node.member();
     if !move_to_other_machine(&node.data) {
         return;

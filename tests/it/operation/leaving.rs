@@ -1,7 +1,9 @@
 //! No request fails when a node shuts down or another process replaces it.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, IoSlice, Read, Write};
+use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -9,10 +11,17 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use tradewind_model::release::LOWEST_RULE_FORMAT;
+use tradewind_model::rule::RULE_FORMAT;
+
 use crate::harness::{
     DEADLINE, Process, binary, eventually, free_ports, http, isolated, respond_rule, run,
     with_rules,
 };
+
+/// The first message of a process that asks for a hot restart.
+const GREETING: &[u8] = b"tradewind hand-over 1\n";
 
 /// A node with a rules file that answers `/` by itself.
 struct StandaloneNode {
@@ -31,7 +40,7 @@ impl StandaloneNode {
     }
 
     fn socket(&self) -> PathBuf {
-        self.directory.path().join("hand-over")
+        self.directory.path().join("hot-restart")
     }
 
     fn arguments(&self, threads: u32) -> Vec<String> {
@@ -74,6 +83,28 @@ impl StandaloneNode {
         client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         client.write_all(b"GET /held HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
         client
+    }
+
+    /// Asks for a hot restart as a program with this rule format. Returns the connection, and the
+    /// side channel on which the node explains a refusal.
+    fn request_hot_restart(&self, rule_format: u32) -> (UnixStream, UnixStream) {
+        let stream = UnixStream::connect(self.socket()).unwrap();
+        let (mut side_channel, other_end) = UnixStream::pair().unwrap();
+        side_channel.write_all(&rule_format.to_be_bytes()).unwrap();
+
+        let handles = [other_end.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&handles));
+        sendmsg(&stream, &[IoSlice::new(GREETING)], &mut control, SendFlags::empty()).unwrap();
+        (stream, side_channel)
+    }
+
+    /// Returns the reason why the node refuses a hot restart by a program with this rule format.
+    fn hot_restart_refusal(&self, rule_format: u32) -> String {
+        let (mut stream, side_channel) = self.request_hot_restart(rule_format);
+        assert_eq!(stream.read(&mut [0]).unwrap(), 0, "it gets no socket");
+        std::io::read_to_string(side_channel).unwrap()
     }
 
     fn is_serving(&self) -> bool {
@@ -149,8 +180,7 @@ fn aborted_hot_restart_leaves_old_process_serving() {
     let running = node.start(1);
     node.wait_until_up();
 
-    let mut newcomer = UnixStream::connect(node.socket()).unwrap();
-    newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
+    let (mut newcomer, _side_channel) = node.request_hot_restart(RULE_FORMAT);
     let mut word = [0; 1];
     newcomer.read_exact(&mut word).unwrap();
     assert_eq!(node.write_rule("meanwhile"), 507, "the directory is lent: it happened");
@@ -173,8 +203,7 @@ fn node_shuts_down_despite_stalled_hot_restart() {
     let node = StandaloneNode::new();
     let mut running = node.start(1);
     node.wait_until_up();
-    let mut newcomer = UnixStream::connect(node.socket()).unwrap();
-    newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
+    let (mut newcomer, _side_channel) = node.request_hot_restart(RULE_FORMAT);
     newcomer.read_exact(&mut [0; 1]).unwrap();
     assert_eq!(node.write_rule("meanwhile"), 507, "the directory is lent: it happened");
     running.signal("TERM");
@@ -224,8 +253,7 @@ fn sigterm_does_not_abort_hot_restart_in_progress() {
     let mut running = node.start_with(&["--drain-delay", "60s"]);
     node.wait_until_up();
 
-    let mut newcomer = UnixStream::connect(node.socket()).unwrap();
-    newcomer.write_all(b"tradewind hand-over 1\n").unwrap();
+    let (mut newcomer, _side_channel) = node.request_hot_restart(RULE_FORMAT);
     let mut given = [0; 2];
     newcomer.read_exact(&mut given).unwrap();
     assert_eq!(&given, b"+.", "sockets, and that these are all");
@@ -279,7 +307,7 @@ fn start_takeover(node: &StandaloneNode) -> (Process, UnixListener, UnixStream) 
     let newcomer = node.start_with(&[]);
     let (mut stream, _) = listener.accept().unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let mut greeting = [0; b"tradewind hand-over 1\n".len()];
+    let mut greeting = [0; GREETING.len()];
     stream.read_exact(&mut greeting).unwrap();
     stream.write_all(b".").unwrap();
     let mut serving = [0; b"serving\n".len()];
@@ -362,7 +390,7 @@ fn hot_restart_is_aborted_when_rules_fail_to_load() {
 fn invalid_hot_restart_socket_path_fails_at_startup() {
     let node = StandaloneNode::new();
     let socket = node.socket().display().to_string();
-    let wrong = node.directory.path().join("missing/hand-over").display().to_string();
+    let wrong = node.directory.path().join("missing/hot-restart").display().to_string();
     let arguments = node.arguments(1);
     let words = arguments.iter().map(|word| if *word == socket { &wrong } else { word });
     let output = run(&words.map(String::as_str).collect::<Vec<_>>());
@@ -531,16 +559,46 @@ const PACE: Duration = Duration::from_millis(2);
 #[test]
 fn hot_restart_refuses_binary_that_cannot_enforce_protection() {
     let node = StandaloneNode::new();
-    let rules = "id: one\ndata: { respond: { body: here }, filters: [{ access: { deny: [{ path: \
-                 { prefix: /admin } }] } }] }\n";
+    // `dispatch` without targets needs rule format 21.
+    let rules = "- id: one
+  data: { respond: { body: here } }
+- id: guarded
+  data:
+    match: { hosts: [guarded.test] }
+    filters:
+      - access: { deny: [{ path: { prefix: /admin } }] }
+      - dispatch: { by: { header: x-cell }, rules: { a: cell } }
+- id: cell
+  data: { internal: { from: [guarded] }, targets: ['http://127.0.0.1:1'] }
+";
     std::fs::write(node.directory.path().join("rules.yaml"), rules).unwrap();
     let mut running = node.start(1);
     node.wait_until_up();
-    let mut earlier_release = UnixStream::connect(node.socket()).unwrap();
-    earlier_release.write_all(b"tradewind hand-over 1\n").unwrap();
-    assert_eq!(earlier_release.read(&mut [0]).unwrap(), 0, "it gets no socket");
-    running.logs("cannot enforce the access restrictions in rule one");
+
+    let why = node.hot_restart_refusal(20);
+
+    assert!(why.contains("cannot enforce the access restrictions in rule guarded"), "{why}");
+    running.logs(&why);
     assert!(node.is_serving());
     let _same_release = node.start(1);
     assert_eq!(running.ended(DEADLINE), Some(0));
+}
+
+#[test]
+fn hot_restart_refuses_binary_without_supported_rule_format() {
+    let node = StandaloneNode::new();
+    let running = node.start(1);
+    node.wait_until_up();
+
+    let mut without_format = UnixStream::connect(node.socket()).unwrap();
+    without_format.write_all(GREETING).unwrap();
+    assert_eq!(without_format.read(&mut [0]).unwrap(), 0, "it gets no socket");
+    running.logs("too old to take over");
+
+    let why = node.hot_restart_refusal(LOWEST_RULE_FORMAT - 1);
+    assert!(why.contains("too old to take over"), "{why}");
+    assert!(node.is_serving());
+
+    let (mut supported, _side_channel) = node.request_hot_restart(LOWEST_RULE_FORMAT);
+    assert_eq!(supported.read(&mut [0]).unwrap(), 1, "it gets the sockets");
 }

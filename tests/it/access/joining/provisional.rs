@@ -152,8 +152,8 @@ fn provisional_node_survives_seed_failure_and_restarts() {
     seeds[1].serves("r299");
 
     let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
-    let socket = cluster.home.path().join("hand-over").display().to_string();
-    let mut node = Node::new(&cluster, "new", &token, &["--hand-over", &socket]);
+    let socket = cluster.home.path().join("hot-restart").display().to_string();
+    let mut node = Node::new(&cluster, "new", &token, &["--hot-restart", &socket]);
     let itself = format!("http://localhost:{}", node.peer.port());
     let frozen_url = format!("http://{}", frozen.local_addr().unwrap());
     let urls = [itself, frozen_url, seeds[0].url(), seeds[1].url()];
@@ -174,8 +174,8 @@ fn provisional_node_survives_seed_failure_and_restarts() {
 
     node.hot_restart();
     assert_eq!(node.provisional(), name);
-    write_rules(&seeds[0], &["after-hand-over".to_owned()]);
-    node.serves("after-hand-over");
+    write_rules(&seeds[0], &["after-hot-restart".to_owned()]);
+    node.serves("after-hot-restart");
     seeds.clear();
     node.restart();
     assert_eq!(node.provisional(), name, "from its disk, without any seed");
