@@ -114,6 +114,12 @@ times! {
     digest_lost: Duration = secs(10),
     /// The timeout of a pull's HTTP request. It is longer than the engine waits for a whole ledger.
     pull_request: Duration = secs(30),
+    /// How long a node collects indirect reports (the status reports of other nodes) before it
+    /// forwards them. The delay is short, so that they do not expire over many hops.
+    indirect_report_delay: Duration = ms(250),
+    /// How long overrides must differ from a peer's before the difference is examined. A shorter
+    /// difference may be an edit that is still spreading.
+    lasting_difference: Duration = ms(350),
     /// How long a peer is avoided after a failed pull, so that the next pull goes elsewhere.
     avoid: Duration = secs(3),
     /// How long a peer is avoided after it has sent invalid data.
@@ -169,15 +175,6 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-// These are separate constants, because `Times` is part of the stable API and cannot get new
-// fields.
-/// How long a node collects indirect reports (the status reports of other nodes) before it forwards
-/// them. The delay is short, so that they do not expire over many hops.
-pub(crate) const INDIRECT_REPORT_DELAY: Duration = ms(250);
-/// How long overrides must differ from a peer's before the difference is examined. A shorter
-/// difference may be an edit that is still spreading.
-pub(crate) const LASTING_DIFFERENCE: Duration = ms(350);
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -211,7 +208,7 @@ mod tests {
             ("lag ends sooner than it begins at the latest", &[times.keeps_up, times.lag.1]),
             (
                 "a difference has lasted when the next comparison finds it",
-                &[super::LASTING_DIFFERENCE, pace.compare_busy.mul_f64(0.8)],
+                &[times.lasting_difference, pace.compare_busy.mul_f64(0.8)],
             ),
             ("lag has bounds", &[times.lag.0, times.lag.1]),
             (

@@ -19,7 +19,7 @@ use tradewind_model::protocol::report_details::{
     SignedSummary,
 };
 
-use super::super::times::INDIRECT_REPORT_DELAY;
+use super::super::times::TIMES;
 use super::Engine;
 
 /// The limit on the traffic summaries in one message. Further indirect reports are sent without
@@ -84,7 +84,7 @@ impl Engine {
             let is_urgent = has_moved && report.rejected.is_some();
             self.report_due |= is_urgent;
             *has_news |= is_urgent;
-            *tell_at = tell_at.map(|at| at.min(now + INDIRECT_REPORT_DELAY));
+            *tell_at = tell_at.map(|at| at.min(now + TIMES.indirect_report_delay));
 
             *last += 1;
             newest.insert(

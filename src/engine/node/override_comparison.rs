@@ -13,7 +13,7 @@ use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::digest::DigestReply;
 
-use super::super::times::LASTING_DIFFERENCE;
+use super::super::times::TIMES;
 use super::Engine;
 
 /// The state of the override comparison with one peer. A difference at the first contact is
@@ -37,7 +37,7 @@ impl OverrideComparison {
             self.differs_since = now;
             return false;
         }
-        if now.since(self.differs_since) < LASTING_DIFFERENCE {
+        if now.since(self.differs_since) < TIMES.lasting_difference {
             return false;
         }
 
