@@ -77,7 +77,7 @@ struct MembershipState {
     peer_port: Option<OwnAddress>,
 }
 
-/// The content of the membership file. Earlier releases ignore the optional fields.
+/// The content of the membership file. A file may lack the optional fields.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct StoredMembership {
     /// The address of an orchestrator, as `HOST:PORT`.

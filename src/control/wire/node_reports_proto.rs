@@ -1,7 +1,7 @@
 //! Node reports, which orchestrators send each other about their nodes, as protobuf.
 //!
-//! The protobuf messages have `Relay` in their names, which cannot change since their release. They
-//! have nothing to do with the relays that forward requests between regions.
+//! The protobuf messages have `Relay` in their names after `RelayService`, whose name is on the
+//! wire. They have nothing to do with the relays that forward requests between regions.
 
 use std::time::Duration;
 
@@ -46,15 +46,13 @@ pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
     proto::RelayResponse { said, ..report.to_wire() }
 }
 
-/// Builds a message with the sending orchestrator's state. Earlier releases ignore it, because it
-/// names no node.
+/// Builds a message with the sending orchestrator's state. It names no node.
 pub fn state_message(time: WallTime, trouble: String) -> proto::RelayResponse {
     let state = proto::OrchestratorState { time_ms: time.0, trouble };
     proto::RelayResponse { state: Some(state), ..proto::RelayResponse::default() }
 }
 
-/// Builds a message that forwards a `sync` heartbeat. Earlier releases ignore it, because it names
-/// no node.
+/// Builds a message that forwards a `sync` heartbeat. It names no node.
 pub fn passed_on_heartbeat(heartbeat: &SyncReport) -> proto::RelayResponse {
     let heartbeat = Some(heartbeat_message(heartbeat));
     proto::RelayResponse { heartbeat, ..proto::RelayResponse::default() }

@@ -522,7 +522,7 @@ impl RuleReplica {
         }
 
         // Ignore an override that is already active or waiting. A second copy could otherwise skip
-        // the wait, because nodes of earlier releases strip `requires`.
+        // the wait, because `requires` is not signed and a copy may lack it.
         let held = self.set.overrides.of(&offered.id);
         if held.is_some_and(|held| held.hash() == offered.hash()) || self.waiting.contains(&offered)
         {

@@ -141,7 +141,7 @@ impl Engine {
         }
 
         // Note the announced orchestrators and peers. Ignore an empty list of orchestrators, which
-        // comes from an earlier release or from one that is still starting.
+        // comes from one that is still starting.
         self.offered = Some(welcome.orchestrators).filter(|urls| !urls.is_empty());
         self.neighbourhood.introduced(welcome.peers, now, &mut self.rng);
 

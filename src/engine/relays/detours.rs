@@ -135,7 +135,7 @@ struct Detour {
     /// The number of consecutive probes in which the detour was clearly faster.
     faster_probes: u8,
     generation: u32,
-    /// Whether another relay of the transit region should be tried, which may have a later release.
+    /// Whether another relay of the transit region should be tried, because this one has failed.
     needs_other_relay: bool,
 }
 

@@ -31,8 +31,8 @@ struct DetourSimulation {
     repeats: f64,
     /// Each round trip takes up to this share longer.
     jitter: f64,
-    /// Relays that refuse tunnels, as those of earlier releases do.
-    older: Vec<SocketAddr>,
+    /// Relays that refuse tunnels.
+    refusing: Vec<SocketAddr>,
     /// Regions whose relays are drained.
     drained: Vec<&'static str>,
     /// Whether the link from `fra` to `sin` passes probes, but no requests.
@@ -76,7 +76,7 @@ impl DetourSimulation {
             loss: 0.0,
             repeats: 0.0,
             jitter: 0.0,
-            older: Vec::new(),
+            refusing: Vec::new(),
             drained: Vec::new(),
             drops_requests: false,
             drops_large_packets: false,
@@ -139,7 +139,7 @@ impl DetourSimulation {
         for id in self.detours.begin_probes(32, now) {
             let transit = id.through.region.clone();
             let legs = self.round_trip("fra", &transit).zip(self.round_trip(&transit, &id.region));
-            let legs = legs.filter(|_| !self.older.contains(&id.through.address));
+            let legs = legs.filter(|_| !self.refusing.contains(&id.through.address));
             self.detour_probes += 1;
             self.begin(Probe::Detour(id), legs.map(|(first, second)| first + second), false);
         }
@@ -318,7 +318,7 @@ fn detour_skips_relay_that_refuses_tunnels() {
             2,
             seed,
         );
-        sim.older = vec![SocketAddr::from(([10, 0, 0, 1], 7600))];
+        sim.refusing = vec![SocketAddr::from(([10, 0, 0, 1], 7600))];
         sim.run(300);
         sim.links.remove(&("fra", "sin"));
         sim.run(7);
@@ -478,9 +478,9 @@ fn distinguishes_broken_link_from_dead_region_after_false_alarm() {
 
 #[test]
 fn backup_detours_are_rarely_probed_under_bursty_traffic() {
-    for older in [vec![], vec![SocketAddr::from(([10, 0, 0, 1], 7600))]] {
+    for refusing in [vec![], vec![SocketAddr::from(([10, 0, 0, 1], 7600))]] {
         let mut sim = DetourSimulation::usual(0);
-        sim.older = older;
+        sim.refusing = refusing;
         sim.run(900);
         sim.detour_probes = 0;
         for second in 0..900 {

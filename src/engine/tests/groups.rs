@@ -152,7 +152,7 @@ fn loss_of_entire_group_stays_an_error_across_restarts() {
     fleet.kill("c", 2);
     fleet.kill("b", 3);
     assert_eq!(fleet.sweep(3), ["b", "c"]);
-    assert_eq!(fleet.problems(7), [SOME_LOST], "it may be a hand-over");
+    assert_eq!(fleet.problems(7), [SOME_LOST], "it may be a hot restart");
     assert_eq!(fleet.problems(8), [ALL_LOST]);
     assert_eq!(fleet.sweep(100 * RETENTION), ["c"]);
     assert_eq!(fleet.problems(100 * RETENTION), [ALL_LOST]);

@@ -45,7 +45,7 @@ fn node_receives_limited_number_of_relays_per_region() {
     connect_many(&mut followers, 20);
     connect(&mut followers, "iad1", "10.9.0.1:7600");
     connect(&mut followers, "fra1", "10.8.0.1:7600");
-    connect(&mut followers, "sin-old", "");
+    connect(&mut followers, "sin-empty", "");
     connect(&mut followers, "sin-none", "none");
 
     let all = announced(&followers, s(0));

@@ -50,17 +50,15 @@ pub enum FromOrchestrator {
     Settled(Vec<Settled>),
     /// Asks for the node's whole ledger.
     LedgerRequest,
-    /// Takes the node out of service (`true`) or returns it to service. Sent only if
-    /// `Hello::takes_drain_order` is set.
+    /// Takes the node out of service (`true`) or returns it to service.
     Drain(bool),
     /// The gRPC URLs of all running orchestrators, sent when the list changes.
     Orchestrators(Vec<String>),
-    /// The usage of shared rate limits at the other nodes. Sent only to nodes whose release
-    /// supports sites.
+    /// The usage of shared rate limits at the other nodes.
     Usage(OthersUsage),
-    /// Batches of purges, or a request for them. Sent only to nodes that report purge positions.
+    /// Batches of purges, or a request for them. Sent once the node has reported its positions.
     Purges(PurgeUpdate),
-    /// Replaces the node's list of relays. Sent only to nodes whose release supports relays.
+    /// Replaces the node's list of relays.
     Relays(RelayList),
     /// Replaces the node's list of cache parents for all regions. Sent only if `Hello::caches` is
     /// set.

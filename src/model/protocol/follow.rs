@@ -49,8 +49,7 @@ pub struct Hello {
     /// The prefixes of the rule ids that may be written at the node. Empty allows all ids. The
     /// orchestrator fills this in from the node's certificate.
     pub writes: Vec<String>,
-    /// The newest cluster key that the node trusts. `None` if it trusts no key yet, or runs an
-    /// earlier release.
+    /// The newest cluster key that the node trusts. `None` if it trusts no key yet.
     pub trusted_key: Option<PublicKey>,
     /// The cluster key that certified the CA of the node's certificate, if the node has a
     /// certificate. The orchestrator fills this in.
@@ -61,14 +60,15 @@ pub struct Hello {
     /// How the node proves to peers that it has the cluster token:
     ///
     /// - `signed` or `compatible-by-choice` if `--peer-auth` is set
-    /// - `signed-outbound` without that flag, or `compatible` in releases up to 0.7.0
+    /// - `signed-outbound` without that flag, or `compatible` if the node may then still send the
+    ///   token itself
     /// - `none` if the node has no token
-    /// - empty from earlier releases
+    /// - empty in a stored hello that lacks the field
     pub peer_auth: String,
     /// The `ADDRESS:PORT` at which the node relays requests of other regions.
     ///
     /// An unspecified IP address means that of the peer port. The value is `none` if the node is
-    /// not a relay, and empty from releases without relays.
+    /// not a relay. A stored hello may lack it.
     pub relay_address: String,
     /// Whether the node has a response cache. If so, it uses cache parents, and can be a parent if
     /// it is a relay.

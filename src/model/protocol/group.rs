@@ -1,9 +1,9 @@
 //! Node groups: machines that join with one shared token, and come and go without an operator.
 //!
 //! A node's certificate lists the prefixes of the rule ids that the node may write. The group is
-//! encoded as one more prefix, which matches no rule id. Releases without node groups therefore
-//! accept the certificate, and grant only the other prefixes. They also preserve the group when
-//! they store, report or renew the certificate's contents.
+//! encoded as one more prefix, which matches no rule id. It therefore grants nothing, and is
+//! preserved wherever the prefixes are stored, reported or renewed. The encoding is part of signed
+//! certificates, so it must not change.
 
 use std::fmt;
 use std::time::Duration;

@@ -22,8 +22,8 @@ use super::encoding::{self, Meta, Tables};
 
 /// Records of the ledger.
 pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
-/// Records of the previous ledger, kept after a ledger with another history replaced it. Files of
-/// the first release lack this table.
+/// Records of the previous ledger, kept after a ledger with another history replaced it. A file
+/// may lack this table.
 pub(super) const SET_ASIDE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("set_aside");
 /// Overrides that take precedence over the ledger.
 pub(super) const OVERRIDES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("overrides");

@@ -302,7 +302,7 @@ fn database_is_readable_only_by_owner() {
         fs::metadata(directory.path().join(name)).unwrap().permissions().mode() & 0o777
     };
     assert_eq!(mode(DATABASE), 0o600);
-    // As an earlier release left them.
+    // Existing files may be readable by others.
     let damaged = format!("{DATABASE}.damaged-1");
     fs::write(directory.path().join(&damaged), "rules").unwrap();
     for name in [DATABASE, &damaged] {

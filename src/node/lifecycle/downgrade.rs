@@ -15,7 +15,7 @@ use crate::peer_server::PeerState;
 
 /// The reason for refusing a program whose rule format is unknown or below `LOWEST_RULE_FORMAT`.
 pub(super) const UNSUPPORTED: &str =
-    "the new binary is too old to take over in a hot restart; use release 0.7.0 or later";
+    "the new binary is too old to take over in a hot restart; use a newer release";
 
 /// Returns the reason if a program with this rule format must not take over.
 pub(super) fn refusal(server: &PeerState, format: u32) -> Option<String> {

@@ -75,7 +75,7 @@ async fn copy(limits: &NodeSharedLimits, peers: &PeerClient, delay: Duration) {
         let limits = limits.clone();
         let peers = peers.clone();
         calls.spawn(async move {
-            // The neighbour may be down, or run a release without this endpoint.
+            // The neighbour may be down.
             let Ok(mut levels) = peers.bucket_levels(address).await else { return };
             levels.retain(|level| level.is_shared);
             if !levels.is_empty() {

@@ -39,7 +39,7 @@ pub(crate) async fn run(
         let neighbour = view.neighbours.choose(&mut rand::rng()).map(|peer| peer.card.address);
         interval = (interval * 2).min(MAX_INTERVAL);
 
-        // Errors are ignored, because neighbours of earlier releases lack the endpoint.
+        // Errors are ignored, because the next round asks again.
         if view.orchestrator.is_none()
             && let Some(neighbour) = neighbour
             && let Ok(mut list) = peers.parents(neighbour).await

@@ -63,7 +63,7 @@ pub(crate) async fn run(
         }
 
         while let Some(answer) = answers.join_next().await {
-            // Errors are ignored, because neighbours of earlier releases lack the endpoint.
+            // Errors are ignored, because the next round asks again.
             if let Ok((neighbour, Ok(named))) = answer {
                 let hints = usable_hints(named, neighbour, &policy);
                 relays.update(|directory, now| directory.take_hints(hints, now));

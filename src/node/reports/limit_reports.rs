@@ -54,7 +54,7 @@ pub(crate) async fn run(
             let peers = peers.clone();
             let reports = reports.clone();
             calls.spawn(async move {
-                // Errors are ignored, because the neighbour may be down or run an earlier release.
+                // Errors are ignored, because the neighbour may be down.
                 if let Ok(theirs) = peers.usage(at, &reports).await {
                     own.receive_reports(theirs);
                 }

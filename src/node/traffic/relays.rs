@@ -319,17 +319,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn relay_file_format_matches_released_versions() {
-        const RELEASED: &str = r#"[["iad","iad1","[::1]:7600"],["sin","sin1","127.0.0.1:7600"]]"#;
+    fn relay_file_format_is_stable() {
+        const STORED: &str = r#"[["iad","iad1","[::1]:7600"],["sin","sin1","127.0.0.1:7600"]]"#;
         let data = tempfile::tempdir().unwrap();
         let (path, node) = (data.path().join(FILE), NodeId::parse("fra1").unwrap());
         let open = || KnownRelays::open(data.path(), &node, "fra", &[], Clock::new());
-        std::fs::write(&path, RELEASED).unwrap();
+        std::fs::write(&path, STORED).unwrap();
         let relays = open();
         assert_eq!((relays.count("iad"), relays.count("sin")), (1, 1));
         std::fs::write(&path, "damaged").unwrap();
         assert_eq!(open().count("sin"), 0);
         write_file(&path, relays.stored.borrow().clone());
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), RELEASED);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), STORED);
     }
 }

@@ -1,5 +1,5 @@
 //! A node's side of joining: tokens of groups, orchestrators that are away, copied disks, and renewal.
-//! `provisional` has the tests of joining at a seed, and `former_keys` those of key rotations.
+//! `provisional` has the tests of joining at a seed, and `previous_keys` those of key rotations.
 
 mod node;
 mod previous_keys;
@@ -81,7 +81,7 @@ fn node_exits_on_invalid_token_or_conflicting_flag() {
     };
     refuses(&cluster, &token, &["--id", "fra1"], "remove --id");
     refuses(&cluster, &token, &["--region", "iad"], "is for region fra");
-    // A node exits with 1 if the value is not a join token, as in earlier releases.
+    // A node exits with 1 if the value is not a join token.
     let reader = cluster.ok(&["token", "bob"]);
     for (text, cause) in
         [(&token[..token.len() - 9], "not a valid join token"), (&reader, "of reader bob")]

@@ -1,4 +1,4 @@
-//! `GET /v1/status`: what a node says about itself. Earlier releases lack some fields.
+//! `GET /v1/status`: what a node says about itself. Readers accept missing fields.
 
 use std::collections::BTreeMap;
 
