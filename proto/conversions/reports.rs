@@ -7,8 +7,8 @@ use tradewind_model::limits;
 use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::protocol::peer::NeighbourKind;
 use tradewind_model::protocol::report_details::{
-    BalancerSettings, DetourLink, IndirectReport, MAX_LINKS, MAX_SIGHTED_REJECTIONS,
-    MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, NeighbourLink, NodeLinks, NodeWarning, ProcessFigures,
+    BalancerSettings, DetourLink, IndirectReport, MAX_INDIRECT_REJECTIONS, MAX_INDIRECT_REPORTS,
+    MAX_INDIRECT_SUMMARIES, MAX_LINKS, NeighbourLink, NodeLinks, NodeWarning, ProcessFigures,
     SignedSummary, TargetLink,
 };
 use tradewind_model::protocol::sync_source::SyncFailure;
@@ -39,7 +39,7 @@ message!(Report {
     neighbours,
     // An orchestrator sends no purges to a node without this field, so it is sent even if empty.
     purges = OrDefault,
-    indirect_reports: sightings = AtMost(MAX_SIGHTINGS),
+    indirect_reports: sightings = AtMost(MAX_INDIRECT_REPORTS),
     keeps_drain,
     balancer,
     ports = SkipInvalid,
@@ -54,7 +54,7 @@ message!(
         age: age_ms = Millis,
         position = Required,
         has_alarm,
-        summaries = ReadFirst(MAX_SIGHTED_SUMMARIES),
+        summaries = ReadFirst(MAX_INDIRECT_SUMMARIES),
         rejected: _
     },
     written = |report, message| {
@@ -62,7 +62,7 @@ message!(
         message.rejected = EmptyIsNone.write(&report.rejected);
     },
     read = |report, message| {
-        let rejected = AtMost(MAX_SIGHTED_REJECTIONS).read(&message.rejected, "rejected")?;
+        let rejected = AtMost(MAX_INDIRECT_REJECTIONS).read(&message.rejected, "rejected")?;
         report.rejected = message.confirmed.then_some(rejected);
         Ok(())
     }

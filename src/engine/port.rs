@@ -186,8 +186,8 @@ pub enum Input {
 /// A message on the stream from the orchestrator.
 #[derive(Clone, Debug)]
 pub enum StreamMessage {
-    /// A slow message is still arriving, which shows that the stream is alive.
-    Part,
+    /// The stream is alive: a slow message is still arriving, or one that only concerns the driver.
+    SignOfLife,
     /// The next changes of the ledger.
     Delta(Delta),
     /// A signed head that proves that the orchestrator is alive.
@@ -379,7 +379,7 @@ pub enum Changed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PullWhat {
     /// The changes of the ledger since a position. `None` requests the whole ledger.
-    Since(Option<Position>),
+    Ledger(Option<Position>),
     /// The overrides of these rules.
     Overrides(Vec<RuleId>),
     /// Single rules from a *plain* peer, which implements only the minimal, unsigned protocol.

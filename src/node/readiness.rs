@@ -18,7 +18,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) fn start(
     server: &ErasedArc<PeerState>,
     ended: &watch::Receiver<bool>,
-    is_hand_over: bool,
+    is_hot_restart: bool,
 ) {
     let routes = server.published.clone();
     let clock = server.clock;
@@ -26,7 +26,7 @@ pub(super) fn start(
     let replaced = ended.clone();
 
     // Give the `ready` rules a way to check the state of the node itself.
-    if !is_hand_over {
+    if !is_hot_restart {
         routes.load().readiness.set_starting();
     }
     routes.load().readiness.set_node_check(move || {

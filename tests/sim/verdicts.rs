@@ -418,7 +418,7 @@ impl FaultSimulation {
     }
 
     fn at_first_pod(&mut self, symptom: Symptom) {
-        self.count_visitor(SHOP, 0, Some(symptom));
+        self.count_client(SHOP, 0, Some(symptom));
     }
 
     fn end_after(&mut self, seconds: u64, rule: usize, symptom: Option<Symptom>) {
@@ -490,7 +490,7 @@ impl FaultSimulation {
     }
 
     /// The address of an ordinary client whose nearest node is `home`.
-    fn visitor(&mut self, home: usize) -> u32 {
+    fn ordinary_client(&mut self, home: usize) -> u32 {
         match self.audience {
             Audience::Strangers => self.client(),
             Audience::Shared(count) => 0x6100_0001 + (self.rng.random_range(0..count) << 8),
@@ -509,17 +509,17 @@ impl FaultSimulation {
         let has_bad_pod = rule < RULES.len()
             && matches!(self.fault, Some((Fault::DeadPod | Fault::RejectingPod, _)));
         let pod = self.rng.random_range(usize::from(has_bad_pod)..PODS);
-        self.count_visitor(rule, pod, symptom.or(noise.map(|(symptom, _)| symptom)));
+        self.count_client(rule, pod, symptom.or(noise.map(|(symptom, _)| symptom)));
     }
 
-    fn count_visitor(&mut self, rule: usize, pod: usize, symptom: Option<Symptom>) {
+    fn count_client(&mut self, rule: usize, pod: usize, symptom: Option<Symptom>) {
         if self.audience == Audience::Strangers {
             let client = self.client();
             return self.count(rule, pod, client, symptom);
         }
 
         let home = self.entrance.unwrap_or_else(|| self.rng.random_range(0..self.nodes.len()));
-        let (entrance, client) = (self.entrance.replace(home), self.visitor(home));
+        let (entrance, client) = (self.entrance.replace(home), self.ordinary_client(home));
         self.count(rule, pod, client, symptom);
         self.entrance = entrance;
     }

@@ -47,8 +47,8 @@ pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
 }
 
 /// Builds a message with the sending orchestrator's state. It names no node.
-pub fn state_message(time: WallTime, trouble: String) -> proto::RelayResponse {
-    let state = proto::OrchestratorState { time_ms: time.0, trouble };
+pub fn state_message(time: WallTime, error: String) -> proto::RelayResponse {
+    let state = proto::OrchestratorState { time_ms: time.0, trouble: error };
     proto::RelayResponse { state: Some(state), ..proto::RelayResponse::default() }
 }
 

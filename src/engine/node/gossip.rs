@@ -423,7 +423,7 @@ impl Engine {
         debug!(peer = %from, since = since.map(|position| position.revision.0), stream = self.feed.state.as_str(), "pulling changes from a peer because the orchestrator stream is not live");
         let ticket = self.next_ticket();
         self.peers.begin_pull(ticket, from, Vec::new(), now + deadline);
-        self.effects.push_back(Effect::Pull { ticket, from, what: PullWhat::Since(since) });
+        self.effects.push_back(Effect::Pull { ticket, from, what: PullWhat::Ledger(since) });
     }
 
     /// Returns the peer with the newest ledger. Among equal peers, the nearest wins.

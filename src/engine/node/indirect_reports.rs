@@ -15,8 +15,8 @@ use tradewind_model::ledger::head::SignedHead;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::protocol::follow::{FeedState, Path};
 use tradewind_model::protocol::report_details::{
-    IndirectReport, MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, SIGHTING_TTL,
-    SignedSummary,
+    IndirectReport, MAX_INDIRECT_REJECTIONS, MAX_INDIRECT_REPORTS, MAX_INDIRECT_SUMMARIES,
+    SIGHTING_TTL, SignedSummary,
 };
 
 use super::super::times::TIMES;
@@ -72,7 +72,7 @@ impl Engine {
             let held = newest.get(&report.node);
             let is_accepted = match held {
                 Some(held) => report.age <= held.age(now),
-                None => newest.len() < MAX_SIGHTINGS,
+                None => newest.len() < MAX_INDIRECT_REPORTS,
             };
             if !is_accepted {
                 continue;
@@ -103,7 +103,7 @@ impl Engine {
 
         let own = &mut self.indirect_reports.own_summaries;
         own.push(SignedSummary::new(&self.config.node, made, encode().into(), &self.config.key));
-        own.drain(..own.len().saturating_sub(MAX_SIGHTED_SUMMARIES));
+        own.drain(..own.len().saturating_sub(MAX_INDIRECT_SUMMARIES));
     }
 
     /// Returns the indirect reports that have not been forwarded to the orchestrator yet.
@@ -133,8 +133,10 @@ impl Engine {
             summaries: self.indirect_reports.own_summaries.clone(),
         });
 
-        let last_sent =
-            std::mem::replace(&mut self.peers.link(peer).last_sighting, self.indirect_reports.last);
+        let last_sent = std::mem::replace(
+            &mut self.peers.link(peer).last_indirect_report,
+            self.indirect_reports.last,
+        );
         fit_into_message(own.into_iter().chain(self.indirect_reports.after(last_sent, now)))
     }
 
@@ -208,7 +210,7 @@ impl ReceivedIndirectReport {
 /// Cuts indirect reports down to the limits of one message. A list of rejected rules is kept whole
 /// or left out.
 fn fit_into_message(all: impl Iterator<Item = IndirectReport>) -> Vec<IndirectReport> {
-    let mut room = MAX_SIGHTED_REJECTIONS;
+    let mut room = MAX_INDIRECT_REJECTIONS;
     let mut bytes = 0;
     let fit = |mut report: IndirectReport| {
         report.rejected.take_if(|rejected| rejected.len() > room);
@@ -221,5 +223,5 @@ fn fit_into_message(all: impl Iterator<Item = IndirectReport>) -> Vec<IndirectRe
         report
     };
 
-    all.take(MAX_SIGHTINGS).map(fit).collect()
+    all.take(MAX_INDIRECT_REPORTS).map(fit).collect()
 }

@@ -47,7 +47,7 @@ pub(super) struct PeerLink {
     /// digest or reply, and for a peer that implements only the minimal protocol.
     pub(super) is_live: Option<bool>,
     /// The sequence number of the newest indirect report that was sent to the peer.
-    pub(super) last_sighting: u64,
+    pub(super) last_indirect_report: u64,
     pub(super) comparison: OverrideComparison,
     /// When the unanswered digest was sent.
     in_flight: Option<Moment>,

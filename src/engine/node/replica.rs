@@ -394,8 +394,8 @@ impl RuleReplica {
         }
 
         // Stop using a previous fleet's rules once the new ledger has any.
-        let former = if self.has_rules() { self.set.former.take() } else { None };
-        let replaced = delta.is_replace() || former.is_some();
+        let previous = if self.has_rules() { self.set.former.take() } else { None };
+        let replaced = delta.is_replace() || previous.is_some();
         let mut ids: Vec<RuleId> = delta.records.iter().map(|record| record.id.clone()).collect();
         let rules = ids.len();
 

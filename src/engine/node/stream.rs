@@ -181,7 +181,7 @@ impl Engine {
         }
 
         match message {
-            StreamMessage::Part => self.feed.receiving(now),
+            StreamMessage::SignOfLife => self.feed.receiving(now),
             StreamMessage::Delta(delta) => self.apply(&delta, Path::Stream, None, now),
             StreamMessage::Beacon(beacon) => self.stream_beacon(&beacon, now),
             StreamMessage::Link(link) => {

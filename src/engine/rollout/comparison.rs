@@ -8,9 +8,9 @@
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::reports::traffic::share;
 
-use super::evidence::{Part, against};
+use super::evidence::{Fraction, against};
 use super::measures::{ENDINGS, LATENCIES, Measure, REFUSALS};
-use super::stats::{Groups, NodeStats, Others, Single};
+use super::stats::{Groups, NodeStats, OtherNodes, SingleNode};
 use crate::detector::NEARLY_ALL;
 
 /// The assessment of a new version, ordered from best to worst.
@@ -36,7 +36,7 @@ pub(crate) struct VersionComparison<'a> {
 /// The requests of some nodes, and what their baselines predict.
 #[derive(Default)]
 struct MeasureCounts {
-    own: Part,
+    own: Fraction,
     /// The number of bad requests that the old version would have had.
     expected: f64,
     /// The variance of `expected`, divided by `p * (1 - p)` for the share `p` of bad requests.
@@ -75,7 +75,8 @@ impl<'a> VersionComparison<'a> {
             let verdicts = ENDINGS.iter().map(|measure| self.verdict(measure, new, at, chances));
             verdicts.max().unwrap_or(Verdict::Fine)
         };
-        let is_node = |node: &NodeStats, single: &Single| node.node.as_ref() == Some(&single.node);
+        let is_node =
+            |node: &NodeStats, single: &SingleNode| node.node.as_ref() == Some(&single.node);
 
         // Assess the worst node alone, and leave it out if it may be an outlier.
         let mut included = self.new.clone();
@@ -85,8 +86,8 @@ impl<'a> VersionComparison<'a> {
                 included.iter().partition(|node| is_node(node, worst));
             // The node was picked as the worst of all, so the evidence against it must be stronger.
             match (worst.others, compare(&itself, worst.node.as_str(), rules * included.len())) {
-                (Others::Disagree, _) => included = others,
-                (Others::Silent, Verdict::Worse(why) | Verdict::Unclear(why)) if !late => {
+                (OtherNodes::Disagree, _) => included = others,
+                (OtherNodes::Silent, Verdict::Worse(why) | Verdict::Unclear(why)) if !late => {
                     included = others;
                     verdict = Verdict::Unclear(why);
                 }
@@ -236,7 +237,7 @@ impl MeasureCounts {
 
     /// Returns a single baseline with the same prediction and uncertainty as the nodes' baselines
     /// together.
-    fn usual(&self) -> Part {
+    fn usual(&self) -> Fraction {
         let size = (self.own.1 as f64).powi(2) / self.uncertainty;
         ((self.expected_share() * size).round() as u64, size.round() as u64)
     }

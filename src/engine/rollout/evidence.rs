@@ -5,13 +5,13 @@
 //! failures in five requests, against none in five, the ratio is 290.
 
 /// A count, and the total of which it is a part.
-pub type Part = (u64, u64);
+pub type Fraction = (u64, u64);
 
 /// Returns the log-likelihood ratio against the hypothesis that the share of `new` is at most
 /// `tolerated(p)`, where `p` is the true share of `old`.
 ///
 /// Returns 0 if the observed share is within that tolerance. `tolerated` must be non-decreasing.
-pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
+pub fn against(new: Fraction, old: Fraction, tolerated: impl Fn(f64) -> f64) -> f64 {
     let [own, held] =
         [new, old].map(|(part, whole)| tradewind_model::reports::traffic::share(part, whole));
     if own <= tolerated(held) {
@@ -39,7 +39,7 @@ pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
 
 /// Returns the log-likelihood of observing `part` out of `whole` if the true share is `share`.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
-fn log_likelihood((part, whole): Part, share: f64) -> f64 {
+fn log_likelihood((part, whole): Fraction, share: f64) -> f64 {
     let of = |count: u64, share: f64| {
         if count == 0 { 0.0 } else { count as f64 * share.clamp(MIN_SHARE, 1.0).ln() }
     };
@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    fn ratio(new: Part, old: Part) -> f64 {
+    fn ratio(new: Fraction, old: Fraction) -> f64 {
         against(new, old, |share| share + 0.01 + share * (1.0 - share) / 2.0).exp()
     }
 

@@ -3,13 +3,13 @@
 
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, Symptom};
 
-use super::evidence::Part;
+use super::evidence::Fraction;
 
 /// A share of all requests that must not rise.
 pub(super) struct Measure {
     /// Counts the bad and the total requests in the first argument. The second argument is the
     /// baseline.
-    pub(super) count: fn(&ObservedTraffic, &ObservedTraffic) -> Part,
+    pub(super) count: fn(&ObservedTraffic, &ObservedTraffic) -> Fraction,
     /// The measure's wording in messages.
     pub(super) what: &'static str,
     /// The tolerated absolute rise of the share.
@@ -30,7 +30,7 @@ const fn measure(
     what: &'static str,
     (more, relative): (f64, f64),
     alone: Option<f64>,
-    count: fn(&ObservedTraffic, &ObservedTraffic) -> Part,
+    count: fn(&ObservedTraffic, &ObservedTraffic) -> Fraction,
 ) -> Measure {
     Measure { count, what, more, relative, alone }
 }
@@ -74,17 +74,17 @@ pub(super) const LATENCIES: [(Measure, f64); 2] = [
 pub(super) const REFUSALS: Measure =
     measure("requests were refused", (0.1, 0.0), None, |of, _| with(of, Symptom::Refused));
 
-fn responses(of: &ObservedTraffic, part: u64) -> Part {
+fn responses(of: &ObservedTraffic, part: u64) -> Fraction {
     (part, of.figures.responses.count())
 }
 
-fn with(of: &ObservedTraffic, symptom: Symptom) -> Part {
+fn with(of: &ObservedTraffic, symptom: Symptom) -> Fraction {
     (of.outcomes[symptom], of.outcomes.requests)
 }
 
 /// Counts the requests that took much longer than the baseline's `quantile`. The limit is rounded
 /// up to a bucket boundary, so that both histograms are cut at the same place.
-fn slow(of: &ObservedTraffic, usual: &ObservedTraffic, quantile: f64) -> Part {
+fn slow(of: &ObservedTraffic, usual: &ObservedTraffic, quantile: f64) -> Fraction {
     let expected = usual.figures.latencies.quantile(quantile).unwrap_or(f64::INFINITY);
     let limit = (expected * SLOW_FACTOR).max(expected + SLOWER_MS);
     (of.figures.latencies.above(limit), of.figures.latencies.count())

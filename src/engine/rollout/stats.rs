@@ -68,10 +68,10 @@ pub struct Groups {
     /// The nodes that use the old version.
     pub old: Group,
     /// The node whose share of bad responses has risen most, if several nodes use the new version.
-    pub worst: Option<Box<Single>>,
+    pub worst: Option<Box<SingleNode>>,
     /// The node that has more than half of the new version's requests, if several nodes use that
     /// version.
-    pub busiest: Option<Box<Single>>,
+    pub busiest: Option<Box<SingleNode>>,
     /// A node that uses the old version and receives requests for the rule.
     pub asked: Option<NodeId>,
 }
@@ -94,7 +94,7 @@ pub struct Group {
 
 /// The stats of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Single {
+pub struct SingleNode {
     /// The node's name.
     pub node: NodeId,
     /// The node's stats since the stage began.
@@ -102,13 +102,13 @@ pub struct Single {
     /// The node's stats before the rollout.
     pub before: Figures,
     /// Whether the other nodes of the region confirm this node's stats.
-    pub others: Others,
+    pub others: OtherNodes,
 }
 
 /// Whether a node's bad stats are confirmed by the other nodes of its region that use the new
 /// version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Others {
+pub enum OtherNodes {
     /// The other nodes have bad stats too, or there are fewer than two of them.
     Agree,
     /// The other nodes have had too few requests so far.
@@ -213,7 +213,7 @@ impl RolloutTraffic {
             let busiest = new.iter().max_by_key(answered);
             let busiest =
                 busiest.filter(|one| answered(one) > groups.new.now.requests.answered / 2);
-            groups.busiest = busiest.map(|one| Box::new(Single::of(one, Others::Agree)));
+            groups.busiest = busiest.map(|one| Box::new(SingleNode::of(one, OtherNodes::Agree)));
         }
 
         (groups, nodes)
@@ -264,7 +264,7 @@ type Reporting<'a> = (&'a NodeId, &'a str, &'a NodeStats);
 
 /// Finds the node whose share of bad responses has risen most, and whether the other nodes of its
 /// region confirm the rise.
-fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
+fn worst(new: &[Reporting<'_>]) -> Option<Box<SingleNode>> {
     let wrong = |now: &Figures, before: &Figures| now.wrong_share() - before.wrong_share();
     let of = |one: &Reporting<'_>| wrong(&one.2.now.figures, &one.2.before.figures);
     let found = new.iter().max_by(|one, other| of(one).total_cmp(&of(other)))?;
@@ -275,22 +275,22 @@ fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
     }
 
     let others = if of(found) < OUTLIER_RISE || region.nodes < 2 {
-        Others::Agree
+        OtherNodes::Agree
     } else if region.now.requests.answered < FEW {
-        Others::Silent
+        OtherNodes::Silent
     } else if wrong(&region.now, &region.before) * 2.0 < of(found) {
-        Others::Disagree
+        OtherNodes::Disagree
     } else {
-        Others::Agree
+        OtherNodes::Agree
     };
-    Some(Box::new(Single::of(found, others)))
+    Some(Box::new(SingleNode::of(found, others)))
 }
 
-impl Single {
-    fn of((node, _, figures): &Reporting<'_>, others: Others) -> Single {
+impl SingleNode {
+    fn of((node, _, figures): &Reporting<'_>, others: OtherNodes) -> SingleNode {
         let now = figures.now.figures;
         let before = figures.before.figures;
-        Single { node: (*node).clone(), now, before, others }
+        SingleNode { node: (*node).clone(), now, before, others }
     }
 }
 

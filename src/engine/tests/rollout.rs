@@ -551,8 +551,8 @@ fn misspelt_host_stops_rollout_at_first_node() {
 
 #[test]
 fn errors_shared_with_old_version_do_not_revert_last_stage() {
-    let troubled = Quality { failed: 0.3, ..GOOD };
-    let mut sim = RolloutSimulation::new(7, 6, 50.0, troubled);
-    sim.old = troubled;
+    let failing = Quality { failed: 0.3, ..GOOD };
+    let mut sim = RolloutSimulation::new(7, 6, 50.0, failing);
+    sim.old = failing;
     assert_eq!(sim.run(), (6, None));
 }

@@ -163,17 +163,17 @@ fn statement(node: &NodeId, made: WallTime, encoded: &[u8]) -> Vec<u8> {
 
 /// Maximum traffic summaries in one `IndirectReport`. Each report repeats recent summaries, which
 /// would otherwise be lost when it replaces an older report.
-pub const MAX_SIGHTED_SUMMARIES: usize = 3;
+pub const MAX_INDIRECT_SUMMARIES: usize = 3;
 /// Maximum bytes of one `SignedSummary`.
 pub const MAX_SUMMARY_BYTES: usize = 16 << 10;
 
 /// Maximum entries in each list of `NodeLinks`.
 pub const MAX_LINKS: usize = 32;
 /// Maximum statuses of other nodes that one message forwards.
-pub const MAX_SIGHTINGS: usize = 256;
+pub const MAX_INDIRECT_REPORTS: usize = 256;
 /// Maximum rejected rules in all indirect reports of one message. An `IndirectReport` beyond the
 /// limit loses its `rejected` list, and so does not confirm that its rules are active.
-pub const MAX_SIGHTED_REJECTIONS: usize = 64;
+pub const MAX_INDIRECT_REJECTIONS: usize = 64;
 /// The age after which a node's forwarded status is ignored. A node without a stream to an
 /// orchestrator announces its status about once a second.
 pub const SIGHTING_TTL: Duration = Duration::from_secs(10);

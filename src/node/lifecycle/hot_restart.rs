@@ -245,9 +245,9 @@ impl HotRestartSocket {
         // A killed process with the same pid may have left this file behind.
         let _ = fs::remove_file(&temporary);
         let listener = Some(tokio::net::UnixListener::bind(&temporary)?);
-        let handover = HotRestartSocket { listener, temporary, path: path.to_owned() };
-        fs::set_permissions(&handover.temporary, fs::Permissions::from_mode(0o600))?;
-        Ok(handover)
+        let socket = HotRestartSocket { listener, temporary, path: path.to_owned() };
+        fs::set_permissions(&socket.temporary, fs::Permissions::from_mode(0o600))?;
+        Ok(socket)
     }
 
     /// Moves the socket to its final name, so that successors find this process.
@@ -443,27 +443,27 @@ mod tests {
 
     /// The socket of an old process, its end of a connection, and the new process's end.
     fn connected(directory: &Path) -> (UnixListener, UnixStream, OldProcess) {
-        let path = directory.join("handover");
-        let handover = UnixListener::bind(&path).unwrap();
+        let path = directory.join("socket");
+        let socket = UnixListener::bind(&path).unwrap();
         let stream = UnixStream::connect(&path).unwrap();
-        let (accepted, _) = handover.accept().unwrap();
-        (handover, accepted, OldProcess { stream, path, has_left: AtomicBool::new(false) })
+        let (accepted, _) = socket.accept().unwrap();
+        (socket, accepted, OldProcess { stream, path, has_left: AtomicBool::new(false) })
     }
 
     #[test]
     fn hot_restart_succeeds_if_old_process_dies_before_confirming() {
         let directory = tempfile::tempdir().unwrap();
-        let (handover, accepted, old) = connected(directory.path());
-        drop((handover, accepted));
+        let (socket, accepted, old) = connected(directory.path());
+        drop((socket, accepted));
         old.replaced().unwrap();
-        fs::remove_file(directory.path().join("handover")).unwrap();
-        let (handover, accepted, old) = connected(directory.path());
+        fs::remove_file(directory.path().join("socket")).unwrap();
+        let (socket, accepted, old) = connected(directory.path());
         drop(accepted);
         std::thread::scope(|scope| {
             let replaced = scope.spawn(|| old.replaced());
             // The listening socket of a killed process may close last.
-            let probe = handover.accept().unwrap();
-            drop(handover);
+            let probe = socket.accept().unwrap();
+            drop(socket);
             drop(probe);
             replaced.join().unwrap().unwrap();
         });
@@ -472,12 +472,12 @@ mod tests {
     #[test]
     fn old_process_exiting_before_reply_is_treated_as_absent() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("handover");
-        let handover = UnixListener::bind(&path).unwrap();
+        let path = directory.path().join("socket");
+        let socket = UnixListener::bind(&path).unwrap();
         std::thread::scope(|scope| {
             let taken = scope.spawn(|| take(&path, false, || Ok(())));
-            let request = handover.accept().unwrap();
-            drop(handover);
+            let request = socket.accept().unwrap();
+            drop(socket);
             drop(request);
             assert!(taken.join().unwrap().unwrap().is_none());
         });
@@ -494,28 +494,28 @@ mod tests {
 
         let directory = tempfile::tempdir().unwrap();
         fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o777)).unwrap();
-        let path = directory.path().join("handover");
+        let path = directory.path().join("socket");
         let listen = || {
             let other = rustix::process::Uid::from_raw(65_534);
             // Changes this thread only.
             set_thread_res_uid(other, other, other).unwrap();
             UnixListener::bind(&path).unwrap()
         };
-        let handover = std::thread::scope(|scope| scope.spawn(listen).join().unwrap());
+        let socket = std::thread::scope(|scope| scope.spawn(listen).join().unwrap());
 
         let Err(TakeError::Io(error)) = take(&path, false, || Ok(())) else {
             panic!("the process of another user is refused")
         };
 
         assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
-        let (mut accepted, _) = handover.accept().unwrap();
+        let (mut accepted, _) = socket.accept().unwrap();
         assert_eq!(accepted.read(&mut [0]).unwrap(), 0, "it receives no greeting");
     }
 
     #[test]
     fn hot_restart_fails_if_old_process_keeps_running() {
         let directory = tempfile::tempdir().unwrap();
-        let (_handover, accepted, old) = connected(directory.path());
+        let (_socket, accepted, old) = connected(directory.path());
         drop(accepted);
         old.replaced().unwrap_err();
     }
@@ -523,10 +523,10 @@ mod tests {
     #[tokio::test]
     async fn new_process_learns_why_hot_restart_was_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("handover");
-        let handover = tokio::net::UnixListener::bind(&path).unwrap();
+        let path = directory.path().join("socket");
+        let socket = tokio::net::UnixListener::bind(&path).unwrap();
         let taken = std::thread::spawn(move || take(&path, true, || Ok(())));
-        let new = NewProcess::accept(handover.accept().await.unwrap().0).unwrap();
+        let new = NewProcess::accept(socket.accept().await.unwrap().0).unwrap();
         assert_eq!((new.rule_format, new.serves_http3), (RULE_FORMAT, true));
         new.refuse("it is too old".to_owned());
         let Err(TakeError::Io(error)) = taken.join().unwrap() else { panic!("it is refused") };

@@ -41,11 +41,11 @@ impl Node {
     /// The node reports itself as not ready, stops accepting connections after a delay, and waits
     /// for requests in progress. `hurry` cuts both waits short.
     ///
-    /// A process that connects to `handover`, before or during the shutdown, takes over from this
+    /// A process that connects to `socket`, before or during the shutdown, takes over from this
     /// node. A hot restart also cancels `stopping`.
     pub async fn serve(
         self,
-        handover: Option<&UnixListener>,
+        socket: Option<&UnixListener>,
         pace: DrainPace,
         stopping: &CancellationToken,
         hurry: &CancellationToken,
@@ -53,12 +53,13 @@ impl Node {
         let Node { peer_socket, messages, ended, server, disk, proxy, .. } = self;
         let proxy = Mutex::new(Some(proxy));
         let levels = &*server.shared_limits.file;
-        let resources = HandedOver { disk, levels, peer_socket, proxy: &proxy, server: &server };
+        let resources =
+            HotRestartResources { disk, levels, peer_socket, proxy: &proxy, server: &server };
 
         // Wait for a successor, and then start the drain below. This future never completes.
         let replaced = async {
-            match handover {
-                Some(handover) => resources.hot_restart(handover).await,
+            match socket {
+                Some(socket) => resources.hot_restart(socket).await,
                 None => std::future::pending().await,
             }
             tracing::info!("a new process has taken over the listeners");
@@ -129,7 +130,7 @@ impl Node {
 }
 
 /// Resources that go to the successor.
-struct HandedOver<'a> {
+struct HotRestartResources<'a> {
     disk: Disk,
     levels: &'a LevelsFile,
     peer_socket: TcpListener,
@@ -139,12 +140,12 @@ struct HandedOver<'a> {
     server: &'a PeerState,
 }
 
-impl HandedOver<'_> {
+impl HotRestartResources<'_> {
     /// Resolves when another process has taken over. Consumes the peer socket: an open copy would
     /// accept connections that this process never answers.
-    async fn hot_restart(self, handover: &UnixListener) {
+    async fn hot_restart(self, socket: &UnixListener) {
         loop {
-            let Ok((stream, _)) = handover.accept().await else {
+            let Ok((stream, _)) = socket.accept().await else {
                 // Descriptors may have run out: wait instead of retrying in a busy loop.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;

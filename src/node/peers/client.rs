@@ -138,7 +138,7 @@ impl PeerClient {
     /// Pulls ledger changes, overrides or plain rules from a peer.
     pub(crate) async fn pull(&self, from: PeerAddr, what: &PullWhat) -> Result<Pulled, PeerError> {
         let path = match what {
-            PullWhat::Since(position) => {
+            PullWhat::Ledger(position) => {
                 let (epoch, revision) = position.map_or((0, 0), |at| (at.epoch.0, at.revision.0));
                 format!("/v1/configuration?since={epoch}:{revision}")
             }

@@ -68,7 +68,7 @@ pub(super) struct TargetHealth<'a> {
 /// The indexes of the notable targets in a list: those that are unhealthy, and those whose attempts
 /// are read.
 struct List {
-    troubled: Vec<usize>,
+    unhealthy: Vec<usize>,
     closest: OnceCell<Vec<usize>>,
 }
 
@@ -97,7 +97,7 @@ impl<'a> TargetReader<'a> {
         let upstreams = &route.payload.upstreams;
         let shared = (upstreams.len() > MAX_LISTED_TARGETS).then(|| self.list(upstreams));
         let mut indexes =
-            shared.as_ref().map_or_else(|| self.search(upstreams), |list| list.troubled.clone());
+            shared.as_ref().map_or_else(|| self.search(upstreams), |list| list.unhealthy.clone());
 
         let cells = route.payload.cells();
         if is_busy || !cells.is_empty() {
@@ -122,7 +122,7 @@ impl<'a> TargetReader<'a> {
     fn list(&mut self, upstreams: &'a Upstreams) -> Rc<List> {
         let key = upstreams.as_ptr().addr();
         if !self.lists.contains_key(&key) {
-            let list = List { troubled: self.search(upstreams), closest: OnceCell::new() };
+            let list = List { unhealthy: self.search(upstreams), closest: OnceCell::new() };
             self.lists.insert(key, Rc::new(list));
         }
         self.lists[&key].clone()
@@ -131,7 +131,7 @@ impl<'a> TargetReader<'a> {
     /// Notes the health of all targets in a list, and returns the indexes of the unhealthy ones.
     fn search(&mut self, upstreams: &'a Upstreams) -> Vec<usize> {
         let cells = RuleCells::default();
-        let mut troubled = Vec::new();
+        let mut unhealthy = Vec::new();
         for indexes in upstreams.by_name() {
             let replicas = &upstreams[indexes.clone()];
             // Another role is not a fault of the target. A vacant role is reported for its rule.
@@ -150,11 +150,11 @@ impl<'a> TargetReader<'a> {
                     || it.known.cell.is_stalled(self.now)
                     || it.has_lost_name()
             };
-            if troubled.len() < MAX_TARGETS && replicas.iter().any(has_errors) {
-                troubled.push(indexes.start);
+            if unhealthy.len() < MAX_TARGETS && replicas.iter().any(has_errors) {
+                unhealthy.push(indexes.start);
             }
         }
-        troubled
+        unhealthy
     }
 
     fn read_target(

@@ -193,7 +193,8 @@ impl FollowReceiver<'_> {
     /// Forwards the orchestrator's messages to the driver, until the stream or the driver ends.
     async fn forward(&self, mut messages: Streaming<FollowResponse>) -> Result<(), Status> {
         let mut reader = OrchestratorReader::default();
-        let part = || Input::Stream { ticket: self.ticket, message: StreamMessage::Part };
+        let sign_of_life =
+            || Input::Stream { ticket: self.ticket, message: StreamMessage::SignOfLife };
         let mut received = 0;
 
         loop {
@@ -213,11 +214,11 @@ impl FollowReceiver<'_> {
                     let read = reader.push(&message);
                     let read = read
                         .map_err(|error| Status::data_loss(format!("invalid message: {error}")))?;
-                    read.map_or_else(part, |message| self.input(message))
+                    read.map_or_else(sign_of_life, |message| self.input(message))
                 }
                 // Report a sign of life while bytes still arrive, as with a large message on a slow
                 // link.
-                Err(_) if self.received.load(Relaxed) > received => part(),
+                Err(_) if self.received.load(Relaxed) > received => sign_of_life(),
                 Err(_) => continue,
             };
 
@@ -249,15 +250,15 @@ impl FollowReceiver<'_> {
             // life.
             FromOrchestrator::Usage(others) => {
                 self.limits.learn(others);
-                StreamMessage::Part
+                StreamMessage::SignOfLife
             }
             FromOrchestrator::Parents(parents) => {
                 self.relays.parents.learn(parents);
-                StreamMessage::Part
+                StreamMessage::SignOfLife
             }
             FromOrchestrator::Relays(relays) => {
                 self.relays.learn(relays);
-                StreamMessage::Part
+                StreamMessage::SignOfLife
             }
         };
         Input::Stream { ticket, message }

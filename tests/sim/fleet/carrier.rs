@@ -105,8 +105,8 @@ impl SimulatedFleet {
     fn report(&mut self, index: usize, report: Report) {
         let arrives = !self.faults.black_holes.contains(&index);
         for indirect in report.indirect_reports.into_iter().filter(|_| arrives) {
-            let sighted = self.counts.sighted.entry(indirect.node).or_default();
-            sighted.push((self.now, indirect.position));
+            let indirect_reports = self.counts.indirect_reports.entry(indirect.node).or_default();
+            indirect_reports.push((self.now, indirect.position));
         }
     }
 

@@ -155,30 +155,30 @@ fn indirect_reports_during_changes(
 ) -> usize {
     sim.faults.black_holes.extend(stalled.clone());
     sim.run(SECOND * 10);
-    sim.counts.sighted.clear();
+    sim.counts.indirect_reports.clear();
     let mut changes = Vec::new();
     for number in 0..60 {
         changes.push((sim.now, sim.put("banner", &number.to_string())));
         sim.run(MS * 500);
     }
     sim.run(within);
-    let sighted = |sim: &SimulatedFleet, node: usize| {
-        sim.counts.sighted[&sim.nodes[node].config.node].clone()
+    let indirect_reports = |sim: &SimulatedFleet, node: usize| {
+        sim.counts.indirect_reports[&sim.nodes[node].config.node].clone()
     };
     for (node, (made, position)) in
         stalled.clone().flat_map(|n| changes.iter().map(move |c| (n, c)))
     {
-        let first = sighted(sim, node).into_iter().find(|(_, at)| at >= position);
+        let first = indirect_reports(sim, node).into_iter().find(|(_, at)| at >= position);
         assert!(
             first.is_some_and(|(at, _)| at.since(*made) < within),
             "node {node}: {position:?} of {made:?}: {first:?}"
         );
     }
-    let most = stalled.clone().map(|node| sighted(sim, node).len()).max().unwrap();
+    let most = stalled.clone().map(|node| indirect_reports(sim, node).len()).max().unwrap();
 
     sim.run(SECOND * 30);
     for node in stalled {
-        let last = sighted(sim, node).last().unwrap().0;
+        let last = indirect_reports(sim, node).last().unwrap().0;
         assert!(sim.now.since(last) < SECOND * 6, "node {node} is not reported while idle");
     }
     most

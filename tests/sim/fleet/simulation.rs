@@ -116,7 +116,7 @@ pub struct Counts {
     /// The marks of overrides in digests and replies.
     pub marks: usize,
     /// For each node, the time and position of each indirect report about it that arrived.
-    pub sighted: BTreeMap<NodeId, Vec<(Moment, Position)>>,
+    pub indirect_reports: BTreeMap<NodeId, Vec<(Moment, Position)>>,
     pub pulls: u64,
     pub lost: u64,
     pub flipped: u64,
@@ -550,7 +550,7 @@ impl SimulatedFleet {
         let set = engine.rule_set();
         let mut pulled = Pulled { beacon: engine.stored_state().beacon, ..Pulled::default() };
         match what {
-            PullWhat::Since(since) => {
+            PullWhat::Ledger(since) => {
                 if let Some(Changes::Delta(delta)) =
                     set.ledger.as_ref().map(|ledger| ledger.changes_since(*since))
                 {

@@ -9,7 +9,7 @@ use crate::harness::eventually;
 
 const RETIRED: &str = "was signed by a retired cluster key";
 
-fn users_of_former_keys(cluster: &Cluster) -> Value {
+fn users_of_previous_keys(cluster: &Cluster) -> Value {
     let keys: Value = serde_json::from_str(&cluster.ok(&["keys", "-o", "json"])).unwrap();
     keys["usersOfFormerKeys"].clone()
 }
@@ -33,13 +33,13 @@ fn after_a_rotation() -> (Cluster, Node) {
     let [running, mut lost] = ["a", "b"].map(|name| Node::start(&cluster, name, &token, &[]));
     let [name, _] = [&running, &lost].map(Node::member);
     lost.stop();
-    assert_eq!(users_of_former_keys(&cluster), json!([]));
+    assert_eq!(users_of_previous_keys(&cluster), json!([]));
     rotate_key(&mut cluster);
     running.logs("renewed this node's certificate");
     cluster.stop_orchestrator();
     cluster.start_orchestrator();
     eventually(WAIT, "only the group is listed", || {
-        (cluster.live(&name) && users_of_former_keys(&cluster) == json!(["group edge"]))
+        (cluster.live(&name) && users_of_previous_keys(&cluster) == json!(["group edge"]))
             .then_some(())
     });
     (cluster, running)

@@ -7,7 +7,7 @@ use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::report_details::{
-    IndirectReport, MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS,
+    IndirectReport, MAX_INDIRECT_REJECTIONS, MAX_INDIRECT_REPORTS, MAX_INDIRECT_SUMMARIES,
     MAX_SUMMARY_BYTES, SignedSummary,
 };
 use tradewind_proto::codecs::{AtMost, Millis, Optional, ReadFirst, Reason};
@@ -73,9 +73,9 @@ message!(IndirectReport as IndirectReportJson {
     node,
     age: age_ms = Millis,
     position: Position { epoch, revision },
-    rejected = Optional(AtMost(MAX_SIGHTED_REJECTIONS)),
+    rejected = Optional(AtMost(MAX_INDIRECT_REJECTIONS)),
     has_alarm,
-    summaries = ReadFirst(MAX_SIGHTED_SUMMARIES),
+    summaries = ReadFirst(MAX_INDIRECT_SUMMARIES),
 });
 message!(
     SignedSummary as SignedSummaryJson { made, encoded, signature },
@@ -118,7 +118,7 @@ impl DetailsJson {
         digest.beacon = self.beacon(digest.head.as_ref())?.or(digest.beacon);
         digest.is_live = self.live;
         if let Some(reports) = &self.sightings {
-            digest.indirect_reports = AtMost(MAX_SIGHTINGS).read(reports, "sightings")?;
+            digest.indirect_reports = AtMost(MAX_INDIRECT_REPORTS).read(reports, "sightings")?;
         }
         digest.buckets = Field::from_wire(&self.buckets, "buckets")?;
         Ok(())
