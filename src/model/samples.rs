@@ -20,6 +20,7 @@ use crate::ledger::overrides::{AuthorCertificate, Override};
 use crate::ledger::record::{Body, Record};
 use crate::moment::{Moment, WallTime};
 use crate::protocol::follow::{FeedState, Hello, Path, Report};
+use crate::protocol::purge::PurgePositions;
 use crate::reports::summary::{NodeDetails, RuleSummary, TrafficSummary};
 use crate::reports::traffic::RuleTraffic;
 use crate::rule::{Action, Rule, Scheme, Target, TargetAddress};
@@ -151,7 +152,13 @@ pub fn report(revision: u64) -> Report {
         requests: 0,
         alarm: String::new(),
         neighbours: None,
-        purges: None,
+        purges: PurgePositions::default(),
+        indirect_reports: Vec::new(),
+        keeps_drain: None,
+        ahead_of_beacon_ms: None,
+        links: None,
+        balancer: None,
+        ports: Vec::new(),
     }
 }
 

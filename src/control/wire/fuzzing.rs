@@ -168,22 +168,22 @@ fn json(bytes: &[u8]) -> bool {
     const PLAIN_DIGEST: &[u8] = br#"{"from": "http://10.0.0.9:1", "versions": {}}"#;
     let mut found = false;
 
-    if let Ok((digest, details)) = digest_from_json(bytes) {
+    if let Ok(digest) = digest_from_json(bytes) {
         found = true;
         assert!(digest.versions.len() <= limits::DIGEST_VERSIONS);
         assert!(digest.marks.len() <= limits::OVERRIDE_MARKS);
         assert!(digest.from.region.len() <= limits::WORD_BYTES);
-        assert_eq!(digest_from_json(&digest_to_json(&digest, &details)), Ok((digest, details)));
+        assert_eq!(digest_from_json(&digest_to_json(&digest)), Ok(digest));
     }
 
-    let (asked, _) = digest_from_json(PLAIN_DIGEST).expect("a digest");
-    if let Ok((reply, details)) = reply_from_json(bytes, &asked) {
+    let asked = digest_from_json(PLAIN_DIGEST).expect("a digest");
+    if let Ok(reply) = reply_from_json(bytes, &asked) {
         found = true;
         assert!(reply.want.len() <= limits::DIGEST_VERSIONS);
         assert!(reply.newer.len() <= limits::DIGEST_VERSIONS);
         assert!(reply.marks.len() <= limits::OVERRIDE_MARKS);
-        let written = reply_to_json(reply.clone(), &details, &asked);
-        assert_eq!(reply_from_json(&written, &asked), Ok((reply, details)));
+        let written = reply_to_json(reply.clone(), &asked);
+        assert_eq!(reply_from_json(&written, &asked), Ok(reply));
     }
 
     if let Ok(list) = neighbour_list_from_json(bytes) {

@@ -288,12 +288,14 @@ impl Followers {
         &mut self,
         node: &NodeId,
         stream: StreamId,
-        report: Report,
+        mut report: Report,
         head: Position,
         now: Moment,
     ) -> Option<Duration> {
         let follower = self.on_stream(node, stream)?;
         follower.last_seen = Some(now);
+        follower.take_process_state(&mut report, now);
+        let indirect_reports = std::mem::take(&mut report.indirect_reports);
 
         let current = report.active.is_some_and(|active| active >= head);
         follower.behind_since = if current { None } else { follower.behind_since.or(Some(now)) };
@@ -303,6 +305,7 @@ impl Followers {
         follower.lags_since =
             (report.feed != FeedState::Live).then(|| follower.lags_since.unwrap_or(now));
         follower.report = Some(report);
+        self.indirect_reports(node, indirect_reports, head, now);
 
         // Ignore a position beyond the head. Reports are unsigned, so nothing proves that it
         // exists.

@@ -21,7 +21,6 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
-use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::relay_service_server::RelayService;
 use tradewind_proto::v1::{RelayRequest, RelayResponse};
@@ -186,10 +185,7 @@ fn latest_reports(fleet: &FleetState, others: &OtherOrchestrators) -> Vec<NodeRe
     for follower in followers.iter().filter(|follower| follower.via.is_none()) {
         let Some(stream) = follower.stream else { continue };
 
-        let report = follower
-            .report
-            .clone()
-            .map(|report| FromNode::Report(Box::new(report), ReportDetails::default()));
+        let report = follower.report.clone().map(|report| FromNode::Report(Box::new(report)));
         let hello = FromNode::Hello(Box::new(follower.hello.clone()));
 
         for said in [Some(hello), report].into_iter().flatten() {

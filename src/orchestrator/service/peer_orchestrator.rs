@@ -215,11 +215,11 @@ impl RemoteNodes {
                 self.streams.remove(&node);
                 self.shared.fleet.followers().gone(&node, local_id, now);
             }
-            Some(FromNode::Report(report, details)) => {
+            Some(FromNode::Report(report)) => {
                 if let Some(active) = report.active {
                     self.wait_for(active).await;
                 }
-                record_report(&self.shared, &node, local_id, *report, details);
+                record_report(&self.shared, &node, local_id, *report);
             }
             Some(FromNode::Traffic(report)) => {
                 let region = {

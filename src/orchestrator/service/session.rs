@@ -360,7 +360,6 @@ fn minimal_welcome(shared: &OrchestratorContext) -> Welcome {
         fenced: shared.records.view().fence.is_some(),
         beacon_interval: shared.fleet.beacon_interval,
         peers: Vec::new(),
-        takes_goodbye: true,
         reconnect_spread: Duration::ZERO,
         summary_interval: Duration::ZERO,
         orchestrators: Vec::new(),

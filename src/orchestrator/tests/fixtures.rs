@@ -232,8 +232,7 @@ impl Node {
     /// Reports nothing but this named port.
     pub(super) async fn report_port(&self, port: &str) {
         let report = Report { accepted: None, active: None, ..tradewind_model::samples::report(1) };
-        for mut message in follow_requests(&FromNode::Report(Box::new(report), Default::default()))
-        {
+        for mut message in follow_requests(&FromNode::Report(Box::new(report))) {
             if let Some(proto::follow_request::Kind::Report(report)) = &mut message.kind {
                 report.ports.push(port.to_owned());
             }
@@ -265,9 +264,9 @@ impl Node {
             requests: 0,
             alarm: alarm.to_owned(),
             neighbours: None,
-            purges: None,
+            ..tradewind_model::samples::report(1)
         };
-        self.say(&FromNode::Report(Box::new(report), Default::default())).await;
+        self.say(&FromNode::Report(Box::new(report))).await;
     }
 }
 

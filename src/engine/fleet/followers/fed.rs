@@ -9,13 +9,11 @@ use std::time::Duration;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::follow::{Path, RejectedRule};
-use tradewind_model::protocol::report_details::{
-    IndirectReport, NodeLinks, ReportDetails, SIGHTING_TTL,
-};
+use tradewind_model::protocol::follow::{Path, RejectedRule, Report};
+use tradewind_model::protocol::report_details::{IndirectReport, NodeLinks, SIGHTING_TTL};
 use tradewind_model::rule::ports::NamedPort;
 
-use super::{Follower, Followers, StreamId};
+use super::{Follower, Followers};
 use crate::times::TIMES;
 
 /// The newest report by a neighbour about a node's state.
@@ -44,25 +42,16 @@ impl Fed {
 }
 
 impl Followers {
-    /// Records the details of a node's report, including its indirect reports about other nodes.
-    pub fn report_details(
+    /// Records the indirect reports that `node` has forwarded about other nodes.
+    pub(crate) fn indirect_reports(
         &mut self,
         node: &NodeId,
-        stream: StreamId,
-        details: ReportDetails,
+        reports: Vec<IndirectReport>,
         head: Position,
         now: Moment,
     ) {
-        let Some(reporter) = self.on_stream(node, stream) else { return };
-        reporter.keeps_drain = details.keeps_drain;
-        reporter.balancer = details.balancer;
-        reporter.ports = Some(details.ports);
-        if let Some(links) = details.links {
-            reporter.links = Some((now, links));
-        }
-
         // Keep the newest indirect report about each node.
-        for sighting in details.sightings.into_iter().filter(|it| it.position <= head) {
+        for sighting in reports.into_iter().filter(|it| it.position <= head) {
             let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
             let at = now - sighting.age;
             let position = sighting.position;
@@ -89,6 +78,18 @@ impl Followers {
 }
 
 impl Follower {
+    /// Moves the fields that describe the node's process out of its report. They outlast the
+    /// report, and the list of nodes must not carry them all.
+    pub(super) fn take_process_state(&mut self, report: &mut Report, now: Moment) {
+        self.keeps_drain = report.keeps_drain.take();
+        self.balancer = report.balancer.take();
+        self.ports = Some(std::mem::take(&mut report.ports));
+        if let Some(links) = report.links.take() {
+            self.links = Some((now, links));
+        }
+        report.ahead_of_beacon_ms = None;
+    }
+
     /// Returns a neighbour's fresh indirect report about the node, if that is newer than the node's
     /// own reports.
     pub fn fed(&self, now: Moment) -> Option<&Fed> {

@@ -14,7 +14,6 @@ use tradewind_model::ledger::overrides::Override;
 use tradewind_model::limits;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::follow::{Report, Settled, SettledOutcome};
-use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_proto::v1::FollowRequest;
 use tradewind_proto::v1::follow_request::Kind;
 
@@ -102,7 +101,7 @@ impl NodeStream {
         // The other orchestrators need these messages for their view of the whole fleet.
         let is_for_others = matches!(
             message,
-            FromNode::Report(..) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
+            FromNode::Report(_) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
         );
         if is_for_others {
             self.shared.others.node_reports.send(&self.node, self.stream, || Some(message.clone()));
@@ -112,9 +111,9 @@ impl NodeStream {
             FromNode::Hello(_) => Err(Status::invalid_argument("duplicate hello message")),
             // The receiving loop collects overrides itself.
             FromNode::HandIn(_) => Ok(()),
-            FromNode::Report(report, details) => {
-                self.purge_positions.send_replace(report.purges.clone());
-                record_report(&self.shared, &self.node, self.stream, *report, details);
+            FromNode::Report(report) => {
+                self.purge_positions.send_replace(Some(report.purges.clone()));
+                record_report(&self.shared, &self.node, self.stream, *report);
                 Ok(())
             }
             FromNode::Purges(update) => {
@@ -225,11 +224,10 @@ pub(in crate::service) fn record_report(
     shared: &OrchestratorContext,
     node: &NodeId,
     stream: StreamId,
-    report: Report,
-    mut details: ReportDetails,
+    mut report: Report,
 ) {
     // A report carries the traffic summaries of neighbours whose own streams do not work.
-    for indirect_report in &mut details.sightings {
+    for indirect_report in &mut report.indirect_reports {
         for summary in std::mem::take(&mut indirect_report.summaries) {
             shared.fleet.take_passed_on(&indirect_report.node, &summary);
         }
@@ -237,10 +235,9 @@ pub(in crate::service) fn record_report(
 
     let head = shared.records.view().ledger.position();
     let now = shared.clock.now();
-    shared.fleet.clocks().heard_of_beacon(node.as_str(), details.ahead_of_beacon_ms);
+    shared.fleet.clocks().heard_of_beacon(node.as_str(), report.ahead_of_beacon_ms);
 
     let mut followers = shared.fleet.followers();
-    followers.report_details(node, stream, details, head, now);
     if let Some(took) = followers.report(node, stream, report, head, now) {
         shared.metrics.observe_propagation(took);
     }

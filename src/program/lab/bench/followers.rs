@@ -23,9 +23,8 @@ use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::follow::{FeedState, Hello, Path, Report};
-use tradewind_model::protocol::report_details::{
-    MAX_LINKS, NeighbourLink, NodeLinks, ReportDetails, TargetLink,
-};
+use tradewind_model::protocol::purge::PurgePositions;
+use tradewind_model::protocol::report_details::{MAX_LINKS, NeighbourLink, NodeLinks, TargetLink};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::RuleOutcomes;
 use tradewind_model::reports::summary::{NodeDetails, RuleSummary, TrafficSummary};
@@ -209,7 +208,7 @@ impl SimulatedNode {
 
         loop {
             // Handle a message of the orchestrator, or send a traffic summary if one is due.
-            let mut details = ReportDetails::default();
+            let mut due_links = None;
             let has_changed = tokio::select! {
                 message = stream.next() => match message? {
                     Some(FromOrchestrator::Welcome(welcome)) => {
@@ -241,7 +240,7 @@ impl SimulatedNode {
                         let summary = summary(window, region, sizes, &mut self.rng);
 
                         summaries += 1;
-                        details.links = (summaries % SUMMARIES_PER_LINKS == 0).then(links);
+                        due_links = (summaries % SUMMARIES_PER_LINKS == 0).then(links);
                         stream.send_message(&FromNode::Traffic(Box::new(summary))).await?;
                     }
                     false
@@ -253,9 +252,8 @@ impl SimulatedNode {
             if has_changed {
                 self.sender.send((head.head.revision.0, Instant::now()))?;
             }
-            stream
-                .send_message(&FromNode::Report(Box::new(report(head.head.position())), details))
-                .await?;
+            let report = Report { links: due_links, ..report(head.head.position()) };
+            stream.send_message(&FromNode::Report(Box::new(report))).await?;
         }
     }
 }
@@ -365,7 +363,13 @@ fn report(position: Position) -> Report {
         requests: 0,
         alarm: String::new(),
         neighbours: None,
-        purges: None,
+        purges: PurgePositions::default(),
+        indirect_reports: Vec::new(),
+        keeps_drain: None,
+        ahead_of_beacon_ms: None,
+        links: None,
+        balancer: None,
+        ports: Vec::new(),
     }
 }
 
