@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
-      # The upgrade test builds an earlier commit.
+      # The upgrade tests build the previous release.
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""The Services of Gateways with a real control plane: an upgrade from 0.5.0, edits, going back, and uninstalling.
+"""The Services of Gateways with a real control plane: an upgrade, edits, going back, and uninstalling.
 
     tests/system/gateway_upgrade.py OLD NEW
 
-OLD is the binary of the commit 3c704b9, whose chart is taken from git. Needs what `helm_cluster.py` needs.
+OLD is the binary of the previous release, whose chart is taken from git. Needs what `helm_cluster.py` needs.
 """
 
 import json
@@ -11,22 +11,12 @@ import sys
 
 from harness.checks import require
 from harness.waiting import timed_wait
-from helm_cluster import (
-    IMAGE,
-    REPOSITORY,
-    Cluster,
-    apply,
-    get,
-    isolated,
-    make,
-    run,
-    wait_for_rollout,
-)
+from helm_cluster import Cluster, apply, get, isolated, make, run, wait_for_rollout
 from kubelet import (
     WEB,
     deploy_application,
     fetch,
-    helm,
+    install_previous_release,
     is_pod,
     kubectl,
     no_get_fails,
@@ -34,7 +24,6 @@ from kubelet import (
     wait_until_well,
 )
 
-OLD_COMMIT = "3c704b9"
 GATEWAY = "gateway.networking.k8s.io/v1"
 NAMES = ["office", "shop"]
 VALUES = "sync.gatewayClass.create=true,sync.gatewayServices.enabled=true,sync.gatewayServices.ports=4"
@@ -98,12 +87,8 @@ def check_edits():
 def go_back():
     """Follows docs/operate/upgrading.md: first `sync`, and then the rest."""
     container = get("deployment", "tradewind/tradewind-sync")["spec"]["template"]["spec"]["containers"][0]
-    earlier = {
-        "name": container["name"],
-        "image": container["image"].replace(":new", ":old"),
-        "args": [flag for flag in container["args"] if not flag.startswith("--gateway-class")],
-    }
-    patch = json.dumps({"spec": {"template": {"spec": {"containers": [earlier]}}}})
+    previous = {"name": container["name"], "image": container["image"].replace(":new", ":old")}
+    patch = json.dumps({"spec": {"template": {"spec": {"containers": [previous]}}}})
     kubectl("patch deployment tradewind-sync --patch-file=/dev/stdin", patch)
     wait_for_rollout("sync")
 
@@ -116,9 +101,7 @@ def go_back():
 def main():
     require(len(sys.argv) == 3, __doc__)
     with isolated(old=sys.argv[1], new=sys.argv[2]), Cluster() as cluster:
-        chart = cluster.directory / "old.tgz"
-        run("git", "-C", REPOSITORY, "archive", f"--output={chart}", f"{OLD_COMMIT}:packaging/helm")
-        helm("install", f"{IMAGE},image.tag=old,{VALUES}", "--wait", chart=chart)
+        install_previous_release(cluster, VALUES, "--wait")
         deploy_application()
         address = deploy_gateways()
         before = identities()

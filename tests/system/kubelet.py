@@ -3,7 +3,7 @@
 
     tests/system/kubelet.py OLD NEW [install] [upgrade] [clusters]
 
-OLD is the binary of the commit 71deb7d, whose chart is taken from git. Needs what `helm_cluster.py` needs.
+OLD is the binary of the previous release, whose chart is taken from git. Needs what `helm_cluster.py` needs.
 """
 
 import collections
@@ -14,6 +14,7 @@ import sys
 import threading
 
 from harness.checks import require
+from harness.releases import PREVIOUS_COMMIT
 from harness.waiting import timed_wait
 from helm_cluster import (
     CHART,
@@ -32,13 +33,18 @@ from helm_cluster import (
     wait_for_rollout,
 )
 
-OLD_COMMIT = "71deb7d"
 OWN_SECRETS = "nodes.tokenSecret=node-token,sync.tokenSecret=sync-token"
 WEB = "web.example.com"
 
 
 def helm(command, values, *flags, chart=CHART):
     run("helm", command, "tradewind", chart, "-n", "tradewind", "--create-namespace", "--set", values, *flags)
+
+
+def install_previous_release(cluster, values, *flags):
+    chart = cluster.directory / "old.tgz"
+    run("git", "-C", REPOSITORY, "archive", f"--output={chart}", f"{PREVIOUS_COMMIT}:packaging/helm")
+    helm("install", f"{IMAGE},image.tag=old,{values}", *flags, chart=chart)
 
 
 def upgrade(values):
@@ -175,9 +181,8 @@ def check_install(cluster):
 
 
 def check_upgrade(cluster):
-    chart = cluster.directory / "old.tgz"
-    run("git", "-C", REPOSITORY, "archive", f"--output={chart}", f"{OLD_COMMIT}:packaging/helm")
-    helm("install", f"{IMAGE},image.tag=old,{OWN_SECRETS}", chart=chart)
+    """Uses its own Secrets. `gateway_upgrade.py` upgrades an installation whose orchestrator issues the tokens."""
+    install_previous_release(cluster, OWN_SECRETS)
     kubectl("rollout status statefulset/tradewind-orchestrator --timeout=3m")
     store_tokens(
         tradewind("join-token", "--group=edge-fra", "--region=fra"),
@@ -186,7 +191,7 @@ def check_upgrade(cluster):
     wait_for_rollout("nodes")
     wait_for_rollout("sync")
     address = deploy_application()
-    with no_get_fails(f"the chart of {OLD_COMMIT} is upgraded", address):
+    with no_get_fails(f"the chart of {PREVIOUS_COMMIT} is upgraded", address):
         upgrade("image.tag=new")
         replace_application(address)
         wait_until_well()

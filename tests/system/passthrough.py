@@ -52,7 +52,7 @@ def start_regions(fleet):
     for region, address in tcp_addresses.items():
         node = fleet.start_node(
             region, "--join", fleet.join_token(region, region), "--certificate", "node.pem",
-            "--allow-target", "127.0.0.0/8", "--port", f"tcp={address}", "--hand-over", f"./{region}.socket",
+            "--allow-target", "127.0.0.0/8", "--port", f"tcp={address}", "--hot-restart", f"./{region}.socket",
             tls=True, relay=True,
         )  # fmt: skip
         wait_until_started(node.process, functools.partial(is_listening, loopback(node.tls_port)))

@@ -19,18 +19,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+from harness.releases import PREVIOUS_COMMIT
+
 ROOT = Path(__file__).resolve().parents[2]
 RELEASE_BINARY = ROOT / "target/release/tradewind"
 VENV_PYTHON = ROOT / "target/venv/bin/python"
 NIGHTLY_SEEDS = 100
-
-
-@dataclasses.dataclass(frozen=True)
-class OldBinary:
-    """An earlier release. It is built from the commit, unless the environment variable names a binary."""
-
-    variable: str
-    commit: str
+# The variable that names a binary of the previous release. Without it, the binary is built from its commit.
+PREVIOUS_BINARY_VARIABLE = "PREVIOUS_BINARY"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -47,7 +43,6 @@ class Test:
     tools: str = ""
     # Python packages, separated by spaces. A test that has any runs in target/venv, if that exists.
     packages: str = ""
-    old: OldBinary | None = None
     also_needs: str = ""
     # Whether it is a step of `.ci/nightly system`.
     nightly: bool = True
@@ -116,17 +111,15 @@ TESTS = [
          "tests/system/netns/hosts.sh {binary}", root=True, tools="ip tcpdump curl"),
     Test("drills", "Random faults between nodes and targets; the arguments are seeds, such as 1-30",
          "tests/system/netns/drills/run.py {binary}", "{seeds} --beside {old} --tolerate 4", root=True,
-         tools="ip nft openssl haproxy", packages="grpcio", old=OldBinary("RELEASED_BINARY", "7d57cf1")),
+         tools="ip nft openssl haproxy", packages="grpcio"),
     Test("etcd", "Several orchestrators while processes and links fail; the arguments are SECONDS and SEED",
          "tests/system/netns/etcd.py {binary}", "600", root=True, tools="ip etcd etcdctl"),
     Test("helm", "The Helm chart's values and the ingress controller, with a real kubelet",
          "tests/system/helm.py {binary}", root=True, tools=KUBELET_TOOLS, also_needs="the CNI plugins"),
     Test("kubelet", "Installing and upgrading the Helm chart under load",
-         "tests/system/kubelet.py {old} {binary}", root=True, tools=KUBELET_TOOLS, also_needs="the CNI plugins",
-         old=OldBinary("PREVIOUS_CHART_BINARY", "71deb7d")),
-    Test("gateway-upgrade", "Upgrading the Gateways of the 0.5.0 chart",
-         "tests/system/gateway_upgrade.py {old} {binary}", root=True, tools=KUBELET_TOOLS, also_needs="the CNI plugins",
-         old=OldBinary("GATEWAY_CHART_BINARY", "3c704b9")),
+         "tests/system/kubelet.py {old} {binary}", root=True, tools=KUBELET_TOOLS, also_needs="the CNI plugins"),
+    Test("gateway-upgrade", "Gateways keep their Services while the Helm chart is upgraded and rolled back",
+         "tests/system/gateway_upgrade.py {old} {binary}", root=True, tools=KUBELET_TOOLS, also_needs="the CNI plugins"),
     Test("procedures", "Changing and recovering the control plane, as in docs/operate",
          "tests/system/netns/procedures.py {binary}", root=True, tools="ip curl etcd etcdctl"),
     Test("relays", "Relays between three regions; --measure makes it a benchmark",
@@ -141,8 +134,7 @@ TESTS = [
     Test("whole-fleet", "All features and procedures in one fleet under mixed traffic",
          "tests/system/netns/whole_fleet/run.py {binary}", root=True, tools=WHOLE_FLEET_TOOLS),
     Test("upgrade", "Upgrading and downgrading a fleet under load",
-         "tests/system/netns/upgrade.py {old} {binary}", root=True, tools=WHOLE_FLEET_TOOLS,
-         old=OldBinary("PREVIOUS_BINARY", "7d57cf1")),
+         "tests/system/netns/upgrade.py {old} {binary}", root=True, tools=WHOLE_FLEET_TOOLS),
     Test("ha", "The Compose fleet with several orchestrators",
          "tests/docker/ha.sh", docker=True, tools="etcd"),
     Test("compose", "The Compose fleet while parts of it are stopped",
@@ -179,8 +171,8 @@ def print_list() -> None:
         needs = ["root"] * test.root + ["Docker"] * test.docker + test.tools.split() + test.packages.split()
         if test.also_needs:
             needs.append(test.also_needs)
-        if test.old:
-            needs.append(f"a build of {test.old.commit} (automatic, or set {test.old.variable})")
+        if "{old}" in test.command + test.defaults:
+            needs.append(f"a build of {PREVIOUS_COMMIT} (automatic, or set {PREVIOUS_BINARY_VARIABLE})")
 
         print(f"{test.name:20} {test.description}")
         print(f"{'':22} runs: {test.command}" + (f" [{test.defaults}]" if test.defaults else ""))
@@ -194,15 +186,18 @@ def print_nightly_steps() -> None:
             print(test.name, "root" if test.root else "docker" if test.docker else "nothing")
 
 
-def old_binary(old: OldBinary) -> str:
-    if path := os.environ.get(old.variable):
+def old_binary() -> str:
+    if path := os.environ.get(PREVIOUS_BINARY_VARIABLE):
         return os.path.abspath(path)
 
-    folder = ROOT / "target" / old.commit
+    folder = ROOT / "target" / PREVIOUS_COMMIT
     folder.mkdir(parents=True, exist_ok=True)
-    archive = subprocess.run(["git", "archive", old.commit], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
+    archive = subprocess.run(["git", "archive", PREVIOUS_COMMIT], cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "-x"], cwd=folder, input=archive, check=True)
-    subprocess.run(["cargo", "build", "--locked", "--release", "--target-dir", "target"], cwd=folder, check=True)
+    # The commit in its version tells it from a build of this checkout, which has the same number until the next release.
+    environment = os.environ | {"TRADEWIND_COMMIT": PREVIOUS_COMMIT}
+    build = ["cargo", "build", "--locked", "--release", "--target-dir", "target"]
+    subprocess.run(build, cwd=folder, env=environment, check=True)
     return str(folder / "target/release/tradewind")
 
 
@@ -216,8 +211,8 @@ def command_of(test: Test, binary: Path, arguments: list[str]) -> list[str]:
         match word:
             case "{binary}":
                 return [str(binary)]
-            case "{old}" if test.old:
-                return [old_binary(test.old)]
+            case "{old}":
+                return [old_binary()]
             case "{seeds}":
                 first = random.randint(1, 4_000_000_000)
                 return [f"{first}-{first + NIGHTLY_SEEDS - 1}"]

@@ -167,7 +167,7 @@ def check_descriptors(fleet, tcp_addresses):
         expect_eventually(f"descriptors left after {CONNECTIONS:,} connections", left, [0, 0], timeout=180)
 
 
-def check_hand_over(fleet, tcp_addresses):
+def check_hot_restart(fleet, tcp_addresses):
     with serving(fleet, Digest):
         for region, node in tcp_addresses.items():
             old, count = fleet.nodes[region].process, 0
@@ -175,7 +175,7 @@ def check_hand_over(fleet, tcp_addresses):
             while old.poll() is None:
                 greeted(node).close()
                 count += 1
-            expect(f"exit code of {region} after a hand-over with {count:,} connections", old.returncode, 0)
+            expect(f"exit code of {region} after a hot restart with {count:,} connections", old.returncode, 0)
 
 
 def main():
@@ -186,7 +186,7 @@ def main():
         issue("good", company)
         issue("node", company, usage=x509.OID_SERVER_AUTH, host="*.shop.test")
         tcp_addresses = start_regions(fleet)
-        for check in (check_git, check_postgres, check_redis, check_hashes, check_descriptors, check_hand_over):
+        for check in (check_git, check_postgres, check_redis, check_hashes, check_descriptors, check_hot_restart):
             if not sys.argv[2:] or check.__name__.removeprefix("check_") in sys.argv[2:]:
                 check(fleet, tcp_addresses)
 

@@ -3,6 +3,7 @@
 checks       failing a test
 ports        free ports on loopback
 waiting      waiting for a condition, with a timeout
+releases     the previous release, from which the upgrade tests start
 processes    running a single program
 targets      HTTP and TCP servers inside the test's process
 traffic      HTTP requests, one at a time or at a steady rate

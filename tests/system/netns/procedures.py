@@ -61,7 +61,7 @@ def certificates_and_etcd(one, two, three):
     for number, node in enumerate(nodes, 1):
         flags[node] = (
             f"--id fra{number} --region fra --data ./node --listen :8080 --peer-listen {node.address}:7500 "
-            f"--orchestrator http://{one.address}:7400 --hand-over ./socket"
+            f"--orchestrator http://{one.address}:7400 --hot-restart ./socket"
         )
         running[node] = node.starts(f"tradewind node {flags[node]} {token}")
     connected(one, 2, there)

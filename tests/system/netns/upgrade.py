@@ -1,11 +1,16 @@
 #!/usr/bin/env python3
-"""A fleet of an earlier release becomes one of this release under load and goes back, by docs/operate/upgrading.md.
+"""Upgrades a fleet of the previous release under load and takes it back, as in docs/operate/upgrading.md.
 
 Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DIRECTORY]
 
-OLD_BINARY is a build of commit 7d57cf1. Its fleet has three orchestrators on etcd, six nodes with certificates in
-three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit and a paused
-rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet/run.py`.
+OLD_BINARY is a build of the commit in `harness/releases.py`. Its fleet has three orchestrators on etcd, six nodes with
+certificates in three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit
+and a paused rollout. At the end, half of the nodes are upgraded before any orchestrator, as can happen during
+`helm upgrade`. No request may fail, and no stranger may get in. The machines and clients are those of
+`whole_fleet/run.py`.
+
+If both binaries have the same version number, each must also show its commit in `--version`. Set TRADEWIND_COMMIT for
+a debug build.
 
 Needs root, ip, openssl, curl, dig, etcd, pebble, gdnsd and unbound.
 """
@@ -28,10 +33,11 @@ from netns.whole_fleet.world import ORCHESTRATORS, TIMEOUT, fleet_of, say
 PURGE_URLS = f"https://{NAME}/product https://{NAME}/stock/product https://{NAME}/media/product"
 # The nodes of `sin` are the relays, and the upgrade page says to upgrade relays first.
 UPGRADE_ORDER = NODES["sin"] + NODES["fra"] + NODES["iad"]
+ALL_SERVERS = (*ORCHESTRATORS.values(), *ALL_NODES)
 # A short run stays within the guarantee of the shared limit even if every request is admitted.
 GREEDY_REQUESTS = 120
-# The old release does not know `fall`.
-NEWER_HEALTH = {"active": {"path": "/healthz", "fall": 4}}
+# The previous release does not allow this filter in an internal rule.
+NEWER_FILTER = {"requestHeaders": {"remove": ["x-forged"]}}
 
 
 def set_up(fleet, users):
@@ -40,7 +46,7 @@ def set_up(fleet, users):
         for number, address in enumerate(addresses, 1):
             token = fleet.operator.does(f"tradewind join-token --id {region}{number} --region {region}").strip()
             command = f"tradewind node --data ./node --join {token} --listen :80 --listen-tls :443"
-            command += " --hand-over ./hand-over.sock" + (" --relay-listen :7600" if region == "sin" else "")
+            command += " --hot-restart ./hot-restart.sock" + (" --relay-listen :7600" if region == "sin" else "")
             fleet.node_commands[address] = command
             fleet.start_node(address)
     fleet.wait_for_nodes(len(ALL_NODES))
@@ -62,23 +68,50 @@ def releases_served(traffic):
     return wait_until("responses of all nodes", found, TIMEOUT)
 
 
-def pause_a_rollout(fleet, traffic):
-    fleet.apply(routes(release="2"), "--rollout --stages iad,regions --stage-time 5s")
+def pause_a_rollout(fleet, traffic, before, after):
+    begun = time.monotonic()
+    fleet.apply(routes(release=after), "--rollout --stages iad,regions --stage-time 5s")
     fleet.operator.does("tradewind rollout pause shop")
-    wait_until("the first stage", lambda: traffic.since(0, release="2"), TIMEOUT)
-    assert_first_stage(traffic)
+    wait_until("the first stage", lambda: traffic.since(begun, release=after), TIMEOUT)
+    assert_first_stage(traffic, before, after)
 
 
-def assert_first_stage(traffic):
+def assert_first_stage(traffic, before, after):
     releases = releases_served(traffic)
-    assert releases == {node: "2" if node in NODES["iad"] else "1" for node in ALL_NODES}, releases
+    assert releases == {node: after if node in NODES["iad"] else before for node in ALL_NODES}, releases
 
 
-def install(fleet, binary):
-    for address in [*ORCHESTRATORS.values(), *ALL_NODES]:
+def finish_the_rollout(fleet, traffic, before, after):
+    assert_first_stage(traffic, before, after)
+    fleet.operator.does("tradewind rollout resume shop")
+    fleet.wait_for_rollout("shop")
+    wait_until("the new version at all nodes", lambda: set(releases_served(traffic).values()) == {after}, TIMEOUT)
+
+
+def check_rules_first(fleet, binary):
+    """The new binary finds no rule that is unsafe or will behave differently."""
+    fleet.operator.does(f"tradewind rule list -o yaml | {binary.resolve()} validate -")
+    assert "warning" not in fleet.operator.said, fleet.operator.said
+
+
+def install(fleet, binary, addresses=ALL_SERVERS):
+    for address in addresses:
         link = Path(fleet.at[address].home, "bin/tradewind")
         link.unlink(missing_ok=True)
         link.symlink_to(binary.resolve())
+
+
+def hot_restart(fleet, traffic, address):
+    traffic.step(f"hot restart of {address} with {version_at(fleet.at[address])}")
+    fleet.hot_restart(address)
+    traffic.wait_for_all_kinds()
+
+
+def drain_and_undrain(fleet, name, address):
+    fleet.operator.does(f"tradewind drain {name}")
+    wait_until(f"{name} is drained", lambda: fleet.all_answer([address], 503), TIMEOUT)
+    fleet.operator.does(f"tradewind undrain {name}")
+    wait_until(f"{name} is ready", lambda: fleet.all_answer([address], 200), TIMEOUT)
 
 
 def restart_orchestrators(fleet, traffic):
@@ -124,50 +157,39 @@ def upgrade(fleet, traffic, binary):
             say(fleet.operator.said)
             refuses_what_old_nodes_lack(fleet)
             traffic.purge(["product"], PURGE_URLS)
-        traffic.step(f"hand {address} over")
-        fleet.hand_over(address)
-        traffic.wait_for_all_kinds()
+            drain_and_undrain(fleet, "iad1", NODES["iad"][0])
+        hot_restart(fleet, traffic, address)
     wait_for_versions(fleet, [new] * len(ALL_NODES))
     wait_until("the notice mixed_versions ends", lambda: not has_mixed_versions(fleet), TIMEOUT)
 
 
-def extra_rule(**fields):
-    match = {"hosts": [NAME], "any": [{"path": {"exact": "/extra"}}]}
-    return {"id": "extra", "data": {**routes()[0]["data"], "match": match, **fields}}
+def extra_rule(*filters):
+    data = {"internal": {"from": ["shop"]}, "targets": [{"pool": "prod/shop"}]}
+    return {"id": "extra", "data": {**data, "filters": filters} if filters else data}
 
 
 def refuses_what_old_nodes_lack(fleet):
-    """Old nodes would reject a rule with `fall`."""
-    file = write(fleet.operator, "early.json", json.dumps(extra_rule(health=NEWER_HEALTH)))
-    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a rule with `fall` was accepted"
+    file = write(fleet.operator, "early.json", json.dumps(extra_rule(NEWER_FILTER)))
+    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a rule that old nodes reject was accepted"
     assert "fra1" in fleet.operator.said, fleet.operator.said
 
 
-def finish_the_rollout(fleet, traffic):
-    assert_first_stage(traffic)
-    fleet.operator.does("tradewind rollout resume shop")
-    fleet.wait_for_rollout("shop")
-    wait_until("the new version at all nodes", lambda: set(releases_served(traffic).values()) == {"2"}, TIMEOUT)
-
-
 def use_new_features(fleet, traffic):
-    """`fall` is accepted, and purges and renewals still work."""
-    fleet.apply([extra_rule(health=NEWER_HEALTH)])
+    """The newer filter is accepted, and purges and renewals still work."""
+    fleet.apply([extra_rule(NEWER_FILTER)])
     traffic.purge(["product"], PURGE_URLS)
-    former = fleet.served_certificate(ALL_NODES[0])
+    previous = fleet.served_certificate(ALL_NODES[0])
     fleet.operator.does(f"tradewind certificate renew {NAME}")
-    fleet.wait_for_certificate(former)
+    fleet.wait_for_certificate(previous)
 
 
 def go_back(fleet, traffic, binary):
-    traffic.step("remove the newer field")
+    traffic.step("remove the newer filter")
     fleet.apply([extra_rule()])
 
     install(fleet, binary)
     for address in reversed(UPGRADE_ORDER):
-        traffic.step(f"hand {address} back")
-        fleet.hand_over(address)
-        traffic.wait_for_all_kinds()
+        hot_restart(fleet, traffic, address)
     restart_orchestrators(fleet, traffic)
 
     wait_for_versions(fleet, [version_at(fleet.operator)] * len(ALL_NODES))
@@ -176,9 +198,26 @@ def go_back(fleet, traffic, binary):
     fleet.wait_until_all_is_well()
 
 
-def assert_debtor_got_its_rate(traffic):
-    """Upgraded nodes may refuse a client only for as long as it repays what it has really received."""
-    requests, admitted = traffic.since(0, kind="debtor"), traffic.since(0, kind="debtor", status=200)
+def upgrade_nodes_first(fleet, traffic, binary):
+    """Orchestrators of the previous release purge, drain and roll out at one new node in each region."""
+    upgraded = [addresses[0] for addresses in NODES.values()]
+    install(fleet, binary, upgraded)
+    for address in upgraded:
+        hot_restart(fleet, traffic, address)
+    wait_for_versions(fleet, [version_at(fleet.at[address]) for address in ALL_NODES])
+
+    traffic.step("use new nodes with old orchestrators")
+    traffic.purge(["product"], PURGE_URLS)
+    drain_and_undrain(fleet, "iad1", NODES["iad"][0])
+    pause_a_rollout(fleet, traffic, "2", "3")
+    finish_the_rollout(fleet, traffic, "2", "3")
+    traffic.wait_for_all_kinds()
+    fleet.wait_until_all_is_well()
+
+
+def assert_greedy_client_got_its_rate(traffic):
+    """Nodes may refuse a client only for as long as it repays what it has really received."""
+    requests, admitted = traffic.since(0, kind="greedy"), traffic.since(0, kind="greedy", status=200)
     due = RATE * (requests[-1]["begun"] - requests[0]["begun"])
     say(f"rate limit across the upgrade: {len(admitted)} of {len(requests)} admitted; the rate allows {due:.0f}")
     assert due - BURST <= len(admitted) < len(requests)
@@ -196,21 +235,23 @@ def main():
         traffic, users = Traffic(fleet, arguments.seed), fleet.users()
         traffic.step("set up the old release")
         set_up(fleet, users)
-        traffic.start_everywhere(["tour", "stranger", "speller", "modest", "greedy", "debtor"])
+        traffic.start_everywhere(["tour", "stranger", "speller", "modest", "greedy"])
         traffic.step("pause a rollout")
-        pause_a_rollout(fleet, traffic)
+        pause_a_rollout(fleet, traffic, "1", "2")
+        check_rules_first(fleet, arguments.new_binary)
         upgrade(fleet, traffic, arguments.new_binary)
         traffic.step("finish the rollout")
-        finish_the_rollout(fleet, traffic)
+        finish_the_rollout(fleet, traffic, "1", "2")
         traffic.step("use features of the new release")
         use_new_features(fleet, traffic)
         traffic.wait_for_all_kinds()
         fleet.wait_until_all_is_well()
         go_back(fleet, traffic, arguments.old_binary)
+        upgrade_nodes_first(fleet, traffic, arguments.new_binary)
         wait_until("enough greedy requests", lambda: len(traffic.since(0, kind="greedy")) >= GREEDY_REQUESTS, TIMEOUT)
         traffic.end()
         traffic.judge()
-        assert_debtor_got_its_rate(traffic)
+        assert_greedy_client_got_its_rate(traffic)
     say("the fleet was upgraded and went back without a failed request")
 
 

@@ -57,7 +57,7 @@ class Fault:
 
     @property
     def is_harmless(self):
-        return self.kind in ("hand-over", "edit", "deployment")
+        return self.kind in ("hot-restart", "edit", "deployment")
 
     def separates(self, one, other):
         return self.kind != "loss" and ((one, other) in self.links or (other, one) in self.links)
@@ -74,7 +74,7 @@ class Plan:
     settle_time = SETTLE_TIME
     judged_time = JUDGED_TIME
 
-    def __init__(self, seed, has_fallback=True):
+    def __init__(self, seed):
         rng = random.Random(seed)
         self.seed = seed
         self.protocol = rng.choice(["http", "http", "http", "grpc", "websocket", "passthrough"])
@@ -97,8 +97,6 @@ class Plan:
             self.timeouts = random.Random(f"perTry {seed}").choice(["perTry", "short perTry"])
         changes_rules = any(self.rules(phase) != self.rules("before") for phase in ("during", "after"))
         self.loses_orchestrator = rng.random() < 0.25 and not changes_rules
-        if self.via == "fallback" and not has_fallback:
-            self.via = None
 
     @property
     def has_tunnels(self):
@@ -121,7 +119,7 @@ class Plan:
         return targets
 
     def _draw_fault(self, rng, unused):
-        kinds = ["kill", "freeze", "silent", "vanish", "cut", "loss", "cut-off", "hand-over", "edit"]
+        kinds = ["kill", "freeze", "silent", "vanish", "cut", "loss", "cut-off", "hot-restart", "edit"]
         if self.has_requests:
             kinds += ["503"]
         if self.protocol == "tcp":
@@ -159,7 +157,7 @@ class Plan:
                 fault.node = "sin2"
                 # Either only the process dies, or its machine does.
                 fault.links = rng.choice([[], both_ways([NODES["sin2"]], ["0.0.0.0/0"])])
-            case "hand-over":
+            case "hot-restart":
                 fault.node = rng.choice(ENTRIES)
         return fault
 
@@ -311,8 +309,8 @@ class HarmlessPlan(Plan):
     # The nodes learn in this time how quick the requests usually are.
     time_before = 8
 
-    def __init__(self, seed, has_fallback=True):
-        super().__init__(seed, has_fallback)
+    def __init__(self, seed):
+        super().__init__(seed)
         # With shorter timeouts, the rule itself would ask for failures and retries.
         self.timeouts = "default"
         self.loses_orchestrator = False

@@ -119,19 +119,12 @@ async def exercise_harmless(plan, fleet):
 
 
 def run_isolated(arguments, seed):
-    plan = PLANS[arguments.kind](seed, has_fallback(arguments.binary))
+    plan = PLANS[arguments.kind](seed)
     with world(arguments.binary, plan, WORLDS[arguments.isolated]) as fleet:
         result = asyncio.run(exercise(plan, fleet) if plan.kind == "fault" else exercise_harmless(plan, fleet))
         if arguments.logs:
             fleet.save_logs(arguments.logs / f"{seed}-{plan.kind}")
     print("result:", json.dumps(dataclasses.asdict(result)))
-
-
-def has_fallback(binary):
-    """Whether the program knows `via: fallback`. If not, its drills reach those targets directly."""
-    rule = {"id": "shop", "data": {"targets": [{"url": "http://10.202.0.100", "region": "sin", "via": "fallback"}]}}
-    command = [binary, "validate", "-f", "-"]
-    return subprocess.run(command, input=json.dumps(rule), text=True, capture_output=True, check=False).returncode == 0
 
 
 def run(binary, plan, logs=None, proxy="tradewind"):
@@ -229,9 +222,8 @@ def main():
         run_isolated(arguments, seeds[0])
         return
 
-    knows_fallback = has_fallback(arguments.binary)
     kinds = [arguments.kind] if arguments.kind else PLANS
-    plans = [PLANS[kind](seed, knows_fallback) for seed in seeds for kind in kinds]
+    plans = [PLANS[kind](seed) for seed in seeds for kind in kinds]
     plans = [plan for plan in plans if re.search(arguments.only, str(plan))]
     if not plans:
         parser.error("--only matches none of these drills; --list shows their descriptions")

@@ -90,7 +90,7 @@ class World(NamespaceFleet):
         self.nodes[name] = self.machines[name].starts(
             f"tradewind node --data ./node --listen :{HTTP_PORT} --listen-tls :{TLS_PORT} --relay-listen :7600 "
             f"{ports} "
-            f"--certificate {DIRECTORY}/tls.pem --traffic-threads 2 --hand-over ./hand-over "
+            f"--certificate {DIRECTORY}/tls.pem --traffic-threads 2 --hot-restart ./hot-restart "
             f"--max-idle-target-connections {MAX_IDLE_CONNECTIONS} --access-log {DIRECTORY}/{name}.access {flags}"
         )
 
@@ -146,7 +146,7 @@ class World(NamespaceFleet):
                 self.start_replicas(fault.successors)
             case "dead-relay":
                 self.nodes[fault.node].kill()
-            case "hand-over":
+            case "hot-restart":
                 self.start_node(fault.node)
         self.publish("during")
 

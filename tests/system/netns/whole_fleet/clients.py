@@ -170,10 +170,6 @@ class Client:
         self._ask(self._kept(self._next_node("limited-nodes")), "/limited", {"x-api-key": self.kind}, fault)
         return 0.4
 
-    def debtor(self):
-        """A greedy client with another key, which gets more than the limit from an earlier release."""
-        return self.greedy()
-
     def modest(self):
         """Keeps to the rate limit."""
         self._visit(self._kept(self._next_node()), "/limited", headers={"x-api-key": "modest"})
@@ -202,7 +198,7 @@ class Client:
         return 1
 
     def websocket(self):
-        """Exchanges messages for four seconds, which is less than the `--drain-timeout` of a hand-over."""
+        """Exchanges messages for four seconds, which is less than the `--drain-timeout` of a hot restart."""
         connection, begun, fault = Connection(self.context), time.monotonic(), None
         path, key = f"{self.random.choice(SECTIONS)}/socket", base64.b64encode(os.urandom(16)).decode()
         try:

@@ -5,8 +5,8 @@ Usage: tests/system/netns/whole_fleet/run.py BINARY [--outage SECONDS] [--seed N
 
 The fleet has three regions behind gdnsd, three orchestrators on etcd, nodes from the tokens of groups, pools,
 relays, a certificate from pebble, and a site with authentication, a shared rate limit, compression and a cache
-with parents. It rolls out a change, drains a region, purges, rotates its keys, loses all orchestrators, and hands
-every node over. During the whole run no GET may fail, no stranger may get in, no user may get the response of
+with parents. It rolls out a change, drains a region, purges, rotates its keys, loses all orchestrators, and
+hot-restarts every node. During the whole run no GET may fail, no stranger may get in, no user may get the response of
 another user, and nothing may be served after its purge was confirmed.
 
 Needs root, ip, openssl, curl, dig, etcd, pebble, gdnsd and unbound.
@@ -56,7 +56,7 @@ def distribute_tokens(fleet):
 def node_command(region):
     """The nodes of `fra` and `sin` are parents, and those of `sin` are relays as well."""
     command = replaced(guide("arrival node").strip(), "TOKEN", "./token")
-    command += f" --seed http://edge-{region}.internal:7500 --hand-over ./hand-over.sock"
+    command += f" --seed http://edge-{region}.internal:7500 --hot-restart ./hot-restart.sock"
     return command if region == "iad" else f"{command} --relay-listen :7600"
 
 
@@ -170,7 +170,7 @@ def join_at_a_seed(fleet):
 
 
 def outage(fleet, traffic, seconds):
-    """Without any orchestrator, the fleet purges, admits a node, drains a region and hands nodes over."""
+    """Without any orchestrator, the fleet purges, admits a node, drains a region and hot-restarts nodes."""
     at_a_node = f"--node http://{NODES['iad'][0]}:7500"
     for name in ORCHESTRATORS:
         fleet.stop_orchestrator(name)
@@ -186,9 +186,9 @@ def outage(fleet, traffic, seconds):
     wait_until("the new node is drained", lambda: fleet.all_answer([SPARE], 503), TIMEOUT)
     fleet.operator.does(f"{guide('arrival undrain').strip()} {at_a_node}")
     fleet.wait_for_dns("sin", "sin")
-    traffic.step("outage: a relay and the new node are handed over")
+    traffic.step("outage: hot restarts of a relay and the new node")
     for address in (NODES["sin"][0], SPARE):
-        fleet.hand_over(address)
+        fleet.hot_restart(address)
     traffic.step("outage: waiting")
     time.sleep(max(0, begun + seconds - time.monotonic()))
     traffic.purge(["img/logo"], f"{PURGE_PREFIXES} {at_a_node}")
@@ -207,11 +207,11 @@ def end_outage(fleet, traffic):
     assert re.search(r"tag prices .* edge-iad-", listed), f"the purges of the outage are missing: {listed}"
 
 
-def hand_over(fleet, traffic):
+def hot_restart(fleet, traffic):
     """All nodes keep their names, and a purge reaches their new processes."""
     names = {node["node"] for node in fleet.connected_nodes()}
     for address in fleet.nodes():
-        fleet.hand_over(address)
+        fleet.hot_restart(address)
     fleet.wait_for_nodes(len(names))
     assert {node["node"] for node in fleet.connected_nodes()} == names
     traffic.purge(["prices", "members"], PURGE_TAGS)
@@ -236,8 +236,8 @@ def run(fleet, traffic, outage_seconds):
     outage(fleet, traffic, outage_seconds)
     traffic.step("end the outage")
     end_outage(fleet, traffic)
-    traffic.step("hand every node over")
-    hand_over(fleet, traffic)
+    traffic.step("hot restart of every node")
+    hot_restart(fleet, traffic)
     traffic.step("end")
     traffic.wait_for_all_kinds()
     fleet.wait_until_all_is_well()

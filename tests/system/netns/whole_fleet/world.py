@@ -145,7 +145,7 @@ class Fleet(World):
             for key in ("cluster.key", "authority.key"):
                 shutil.copy(f"{self.operator.home}/orchestrator/{key}", directory)
 
-    def hand_over(self, address):
+    def hot_restart(self, address):
         """Starts a second process with the same flags, and waits until the first one has ended."""
         old = self.processes[address]
         self.start_node(address)
@@ -153,8 +153,7 @@ class Fleet(World):
         assert self.processes[address].poll() is None, f"the new process at {address} has ended"
 
     def apply(self, rules, options="--wait=all"):
-        """Commit 870e675 needs the `-f`."""
-        self.operator.does(f"tradewind apply -f {write(self.operator, 'rules.json', json.dumps(rules)).name} {options}")
+        self.operator.does(f"tradewind apply {write(self.operator, 'rules.json', json.dumps(rules)).name} {options}")
 
     def users(self):
         """The lines for `basicAuth.users`."""
