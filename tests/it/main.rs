@@ -16,4 +16,5 @@ mod released;
 mod target;
 mod tidy;
 mod traffic;
+mod upgrade;
 mod wire;
