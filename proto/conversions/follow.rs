@@ -21,8 +21,6 @@ message!(Hello {
     head,
     key,
     program_version,
-    link_serial,
-    takes_drain_order,
     beacon_tick,
     beside_orchestrator,
     writes = AtMost(limits::TRAFFIC_ADDRESSES),
@@ -32,7 +30,9 @@ message!(Hello {
     peer_auth,
     caches,
     relay_address,
-});
+},
+// An orchestrator may send a `DrainOrder` only if this flag is set, so it always is.
+written = |_, message| message.takes_drain_order = true);
 message!(Welcome {
     cluster,
     key,

@@ -13,7 +13,7 @@ use crate::convert::Codec;
 use crate::{field, fields, message, v1 as proto};
 
 message!(UsageReport { node, started: started_ms = AsIs, number = AsIs, usage });
-message!(OthersUsage { nodes, usage = AtMost(USAGE_BUCKETS), uptime: uptime_ms = Optional(Millis) });
+message!(OthersUsage { usage = AtMost(USAGE_BUCKETS), uptime: uptime_ms = Optional(Millis) });
 message!(Usage as proto::BucketUsage {
     bucket,
     limit: RateLimit { count, window: window_s = Seconds, burst },

@@ -1920,7 +1920,6 @@ components:
           - $ref: "#/components/schemas/VerdictEntry"
           - type: "null"
           default: null
-          description: None from a release that sends no steps.
         version:
           minimum: 0
           type:

@@ -6,9 +6,6 @@ use crate::words;
 /// The prefix of the ids of drain rules, which is followed by the region.
 pub const DRAIN_PREFIX: &str = "tradewind.drain.";
 
-/// The first rule format that supports `ready` and `drain`.
-pub const READINESS_FORMAT: u32 = 5;
-
 /// The most rules that one `ready` rule may name.
 pub const MAX_REQUIRED_RULES: usize = 16;
 

@@ -129,9 +129,7 @@ pub fn hello(node: &str) -> Hello {
         head: None,
         key: PublicKey([1; 32]),
         program_version: String::new(),
-        link_serial: 0,
-        takes_drain_order: false,
-        rule_format: 1,
+        rule_format: crate::release::LOWEST_RULE_FORMAT,
         beacon_tick: 0,
     }
 }

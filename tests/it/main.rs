@@ -12,7 +12,6 @@ mod fleet;
 mod harness;
 mod manual;
 mod operation;
-mod released;
 mod target;
 mod tidy;
 mod traffic;

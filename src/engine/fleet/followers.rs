@@ -509,8 +509,7 @@ fn addresses(hello: &Hello) -> NodeAddresses {
 
 /// Whether two hellos are equal, apart from the ledger state that the node holds.
 fn is_same_node(one: &Hello, other: &Hello) -> bool {
-    let stripped =
-        |hello: &Hello| Hello { head: None, link_serial: 0, beacon_tick: 0, ..hello.clone() };
+    let stripped = |hello: &Hello| Hello { head: None, beacon_tick: 0, ..hello.clone() };
     stripped(one) == stripped(other)
 }
 

@@ -86,8 +86,6 @@ impl Engine {
             head: ledger.map(|ledger| *ledger.signed()),
             key: self.config.key.public(),
             program_version: self.config.program_version.clone(),
-            link_serial: self.replica.trust.links().last().map_or(0, |link| link.serial),
-            takes_drain_order: true,
             rule_format: RULE_FORMAT,
             beacon_tick: self.replica.beacon().map_or(0, |beacon| beacon.tick),
         }

@@ -43,7 +43,7 @@ pub fn peer_auth_problem(nodes: &Followers) -> Option<Finding> {
     }
 
     let text = "all nodes accept signatures in place of the cluster token".to_owned();
-    let next = "upgrade the older nodes, or restart them with --peer-auth signed".to_owned();
+    let next = "restart the nodes with --peer-auth signed".to_owned();
     Some(Finding::new(Severity::Notice, ProblemKind::PeerAuth, text, next))
 }
 

@@ -43,7 +43,7 @@ fn imported_example_configs_match_golden_files() {
 /// write a newer field by default, `sync` must hold it back until the fleet reports its format.
 #[test]
 fn imported_examples_need_only_lowest_supported_rule_format() {
-    const LOWEST_RULE_FORMAT: u32 = 20;
+    use tradewind_model::release::LOWEST_RULE_FORMAT;
 
     for name in FILES {
         for one in import(name, std::fs::read(folder().join(name)).unwrap()).rules {

@@ -39,10 +39,6 @@ pub struct Hello {
     pub key: PublicKey,
     /// The release of Tradewind that the node runs.
     pub program_version: String,
-    /// The serial of the last key rotation that the node knows, or 0 for none.
-    pub link_serial: u64,
-    /// Whether the node understands `FromOrchestrator::Drain`.
-    pub takes_drain_order: bool,
     /// The highest `tick` among the orchestrators' heartbeats that the node has accepted, or 0 for
     /// none.
     pub beacon_tick: u64,

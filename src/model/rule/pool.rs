@@ -16,9 +16,6 @@ pub const POOL_NAME_BYTES: usize = 253;
 /// Maximum pools that one rule can use.
 pub const POOLS_PER_RULE: usize = 64;
 
-/// The first rule format with pools and `home`.
-pub const POOLS_FORMAT: u32 = 6;
-
 /// The host of the placeholder target for a service without endpoints. The target has weight 0, so
 /// it is never contacted. Nodes count the resulting 503 as a failure.
 pub const NO_ENDPOINTS_HOST: &str = "no-endpoints.invalid";

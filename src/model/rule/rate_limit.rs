@@ -54,8 +54,6 @@ pub struct UsageReport {
 /// The combined usage of shared rate limits at all nodes except the receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OthersUsage {
-    /// How many nodes the fleet has. Only nodes of release 870e675 use it.
-    pub nodes: u32,
     /// The usage, with one entry for each bucket.
     pub usage: Vec<Usage>,
     /// The orchestrator's monotonic clock when it summed the reports, if reported.

@@ -69,11 +69,6 @@ impl UrlTemplates {
 }
 
 impl Rule {
-    /// Whether any template uses a capture group from its filter's `when`.
-    pub fn uses_groups_of_when(&self) -> bool {
-        self.filters.iter().flat_map(Filter::template_parts).any(|part| part.scope().is_some())
-    }
-
     /// Whether any template of the rule uses text that the rule's `match` captures.
     pub fn uses_captures(&self) -> bool {
         let of_action = match &self.action {

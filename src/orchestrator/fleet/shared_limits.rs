@@ -99,11 +99,10 @@ pub(crate) async fn run(limits: Arc<UsageAggregator>, clock: Clock, stopping: Ca
 
 /// Builds the message for one node with the usage of all other nodes. Returns `None` if they have
 /// used nothing.
-pub(crate) fn for_node(timed: &TimedSums, node: &NodeId, nodes: usize) -> Option<FromOrchestrator> {
+pub(crate) fn for_node(timed: &TimedSums, node: &NodeId) -> Option<FromOrchestrator> {
     let usage = timed.sums.without(node);
-    let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
     let uptime = Some(timed.at.since(Moment::START));
-    (!usage.is_empty()).then(|| FromOrchestrator::Usage(OthersUsage { nodes, usage, uptime }))
+    (!usage.is_empty()).then(|| FromOrchestrator::Usage(OthersUsage { usage, uptime }))
 }
 
 /// The time over which reports are summed up.

@@ -156,8 +156,6 @@ impl Node {
             head: ledger.as_ref().map(|ledger| *ledger.signed()),
             key: key.public(),
             program_version: "test".to_owned(),
-            link_serial: 0,
-            takes_drain_order: true,
             rule_format: RULE_FORMAT,
             beacon_tick: 0,
         };

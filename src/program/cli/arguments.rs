@@ -58,8 +58,8 @@ pub(crate) enum Command {
     Diff(DiffArguments),
     /// Validate rules offline, without an orchestrator or a node
     ///
-    /// Given the output of `rule list -o yaml`, it also lists the rules that behave differently than in
-    /// 0.7.0.
+    /// Given the output of `rule list -o yaml`, it also lists the rules that behave differently after
+    /// the upgrade.
     Validate(RulePaths),
     /// Print the JSON Schema of rule files, for editors
     Schema,

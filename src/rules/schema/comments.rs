@@ -95,9 +95,8 @@ impl Comment {
         let (text, default) = split_value(text, "\n Default: ");
 
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
-        let paragraphs = lines.split(|line| line.is_empty()).map(|lines| lines.join(" "));
-        let paragraphs: Vec<String> =
-            paragraphs.filter(|paragraph| !paragraph.starts_with("Releases ")).collect();
+        let paragraphs =
+            Vec::from_iter(lines.split(|line| line.is_empty()).map(|lines| lines.join(" ")));
 
         Comment { description: paragraphs.join("\n\n"), default, example }
     }

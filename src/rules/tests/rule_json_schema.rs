@@ -57,7 +57,7 @@ fn every_json_schema_property_has_description() {
         for (key, property) in definition["properties"].as_object().unwrap() {
             let description = property["description"].as_str().unwrap_or_default();
             assert!(description.ends_with('.'), "{name}.{key} in rule.proto: {description:?}");
-            for foreign in ["Releases ", "Default:", "Example:"] {
+            for foreign in ["Default:", "Example:"] {
                 assert!(!description.contains(foreign), "{name}.{key}: {description}");
             }
         }

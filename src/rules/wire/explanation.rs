@@ -25,7 +25,6 @@ pub struct ExplanationDocument {
     pub protected_by: Vec<String>,
     pub settings: Vec<Setting>,
     pub steps: Vec<StepEntry>,
-    /// None from a release that sends no steps.
     pub verdict: Option<VerdictEntry>,
     pub notes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

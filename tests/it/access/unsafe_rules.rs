@@ -23,9 +23,9 @@ fn validate_lists_unsafe_and_changing_rules_of_export() {
     let (warnings, errors) = said.split_once("error: ").unwrap();
     for expected in [
         "api: /data/filters/0/jwt: narrow_match: has no audience",
-        "api: unlike in 0.7.0, it matches `onlyFor` against each item",
-        "api-hooks: unlike in 0.7.0, it removes the client's header x-user",
-        "news-team: unlike in 0.7.0, it applies `compression`",
+        "api: after the upgrade, it matches `onlyFor` against each item",
+        "api-hooks: after the upgrade, it removes the client's header x-user",
+        "news-team: after the upgrade, it applies `compression`",
     ] {
         assert!(warnings.contains(expected), "{expected}\n{said}");
     }

@@ -49,7 +49,7 @@ mod tests {
         let reports = [report];
         assert_eq!(decode(&encode(&reports)).unwrap(), reports);
         let [UsageReport { usage, .. }] = reports;
-        let others = OthersUsage { nodes: 9, usage, uptime: Some(Duration::from_secs(3)) };
+        let others = OthersUsage { usage, uptime: Some(Duration::from_secs(3)) };
         assert_eq!(OthersUsage::from_wire(&others.to_wire(), "usage").unwrap(), others);
         assert!(decode(b"{}").is_err());
     }

@@ -105,8 +105,7 @@ impl NodeStream {
                 // Send the usage of fleet-wide rate limits. A slow node misses some of these
                 // updates.
                 Ok(sums) = usage.recv() => {
-                    let nodes = self.shared.fleet.followers().connected();
-                    if let Some(usage) = for_node(&sums, &self.node, nodes) {
+                    if let Some(usage) = for_node(&sums, &self.node) {
                         send(out, follow_frames(&usage)).await?;
                     }
                 }

@@ -73,7 +73,7 @@ fn check_across_rules(rules: &[ParsedRule], facts: &[&SafetyFacts]) -> Vec<Strin
 fn warn_of_upgrade(facts: &[&SafetyFacts]) {
     // A missing audience already has a warning, which applies to any file.
     for change in upgrade_changes(facts).iter().filter(|it| it.kind != ChangeKind::Audience) {
-        let text = format!("unlike in 0.7.0, it {} ({})", change.effect, change.kind.step());
+        let text = format!("after the upgrade, it {} ({})", change.effect, change.kind.step());
         eprintln!("warning: {}: {}", change.rule, one_line(&text));
     }
 }

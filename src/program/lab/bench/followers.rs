@@ -393,8 +393,6 @@ fn hello(number: usize) -> Hello {
         head: None,
         key: PrivateKey::from_seed(seed).public(),
         program_version: RELEASE.to_string(),
-        link_serial: 0,
-        takes_drain_order: false,
         rule_format: tradewind_model::rule::RULE_FORMAT,
         beacon_tick: 0,
     }

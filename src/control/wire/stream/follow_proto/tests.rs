@@ -30,8 +30,6 @@ fn hello() -> Hello {
         head: Some(samples::signed_head()),
         key: samples::key(3).public(),
         program_version: "1.2.3".into(),
-        link_serial: 2,
-        takes_drain_order: true,
         rule_format: 1,
         beacon_tick: 9,
     }
