@@ -95,8 +95,8 @@ message!(OtherAttempts {
 message!((String, String) as proto::CutOffRelay { 0: node, 1: region });
 message!(RuleRole { rule, state, holders = AsIs, rivals = AsIs, down_holder = AsIs });
 message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
-message!((RuleId, Vec<FaultLocation>) as proto::RulePlaces { 0: rule, 1: places = SkipInvalid });
-message!(FaultLocation as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });
+message!((RuleId, Vec<FaultLocation>) as proto::RuleFaultLocations { 0: rule, 1: places = SkipInvalid });
+message!(FaultLocation { symptom, dimension, value, is_mostly_bad: mostly_bad });
 message!(ReplicaSet { url = AsIs, replicas = SkipInvalid });
 message!((IpAddr, Option<ReplicaFault>) as proto::ReplicaState { 0: address, 1: fault });
 parsed!(as_str: Symptom, Dimension, ReplicaFault, RoleState);

@@ -8,7 +8,7 @@ use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::protocol::peer::NeighbourKind;
 use tradewind_model::protocol::report_details::{
     BalancerSettings, DetourLink, IndirectReport, MAX_INDIRECT_REJECTIONS, MAX_INDIRECT_REPORTS,
-    MAX_INDIRECT_SUMMARIES, MAX_LINKS, NeighbourLink, NodeLinks, NodeWarning, ProcessFigures,
+    MAX_INDIRECT_SUMMARIES, MAX_LINKS, NeighbourLink, NodeLinks, NodeWarning, ProcessStats,
     SignedSummary, TargetLink,
 };
 use tradewind_model::protocol::sync_source::SyncFailure;
@@ -95,7 +95,7 @@ message!(DetourLink {
     direct_rtt: direct_rtt_us = Optional(Micros),
     is_only_path: only_way,
 });
-message!(ProcessFigures {
+message!(ProcessStats {
     uptime: uptime_ms = Millis,
     memory: memory_bytes = AsIs,
     memory_limit: memory_limit_bytes = AsIs,

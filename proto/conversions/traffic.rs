@@ -16,9 +16,9 @@ use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::reports::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
 use tradewind_model::reports::responses::{PLACES, Responses};
-use tradewind_model::reports::summary::{RolloutFigures, TrafficSummary};
+use tradewind_model::reports::summary::{RolloutStats, TrafficSummary};
 use tradewind_model::reports::traffic::{
-    Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
+    Attempts, RefusedClient, RequestStats, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 
 use super::values::{parsed, without_last_zeros};
@@ -63,21 +63,21 @@ message!((RuleId, RuleTraffic) as proto::RuleTraffic {
     1: RuleTraffic { version = EmptyIsNone, requests = OrDefault, failed_with, targets },
 });
 message!(TargetTraffic {
-    place,
+    number: place,
     attempts: Attempts { succeeded, failed, unconnected, timed_out },
     latencies,
     state
 });
-message!(RolloutFigures {
+message!(RolloutStats {
     rule,
     version,
     uses_new,
     now: ObservedTraffic {
-        figures: Figures { requests = OrDefault, latencies, responses },
+        stats: RequestStats { requests = OrDefault, latencies, responses },
         outcomes: _,
     },
     before: ObservedTraffic {
-        figures: Figures {
+        stats: RequestStats {
             requests: requests_before = OrDefault,
             latencies: latencies_before,
             responses: responses_before,

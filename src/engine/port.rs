@@ -308,7 +308,7 @@ pub enum Effect {
     /// Send a report to the orchestrator. A newer report supersedes any that is still unsent.
     SendReport(Report),
     /// Send overrides over the stream, for the orchestrator to adopt.
-    HandIn(Vec<Override>),
+    AdoptionRequest(Vec<Override>),
     /// Send the whole ledger over the stream.
     SendLedger(Ledger),
 

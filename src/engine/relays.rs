@@ -67,7 +67,7 @@ impl AnnouncedRelays {
     ) -> AnnouncedRelays {
         let mut relays = announced(followers, now);
         relays.retain(|one| !is_revoked(&one.relay.node));
-        AnnouncedRelays { relays, removed: followers.former_relays().cloned().collect() }
+        AnnouncedRelays { relays, removed: followers.removed_relays().cloned().collect() }
     }
 
     /// Returns the relay list for `node`, which is in `region` and reaches the orchestrator at

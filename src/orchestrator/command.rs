@@ -3,7 +3,7 @@
 use tokio::sync::oneshot;
 use tradewind_control::wire::rules::readiness::NoHealthCheck;
 use tradewind_control::wire::rules::safety::write_check::UnsafeWrite;
-use tradewind_engine::commits::recovery::{Consent, Offer, RecoverError, Recovered};
+use tradewind_engine::commits::recovery::{AcceptedLosses, OfferedLedger, RecoverError, Recovered};
 use tradewind_engine::commits::write::{Write, WriteResponse};
 use tradewind_engine::commits::write_error::WriteError;
 use tradewind_engine::fleet::followers::Forgetting;
@@ -25,7 +25,7 @@ pub(crate) enum DriverCommand {
     Write(Write, Option<Box<HostClaim>>, oneshot::Sender<Result<WriteResponse, DriverError>>),
     /// Rule versions that were written at a node (overrides), for the orchestrator to adopt. While
     /// writes are blocked by a fence, the reply is empty and the node keeps them.
-    HandIn(Vec<Override>, oneshot::Sender<Vec<Settled>>),
+    AdoptionRequest(Vec<Override>, oneshot::Sender<Vec<Settled>>),
     /// A node has connected. The node's `Hello` is included if it has something new to store. If
     /// the node's ledger head needs a `Saw` command, that is sent before this one.
     Greeted(NodeId, Option<Box<Hello>>),
@@ -40,11 +40,11 @@ pub(crate) enum DriverCommand {
     Saw(NodeId, SignedHead, oneshot::Sender<()>),
     /// A node has sent its ledger. The `Head` is the one that was requested, and the ledger may be
     /// newer.
-    Offer(Box<Offer>, Head),
+    OfferedLedger(Box<OfferedLedger>, Head),
     /// It is time to publish a beacon, the orchestrator's signed heartbeat.
     Beat,
     /// Merges these ledgers and the ledgers that nodes have sent, and then accepts writes again.
-    Recover(Vec<Offer>, RecoveryRequest, oneshot::Sender<Result<Recovery, DriverError>>),
+    Recover(Vec<OfferedLedger>, RecoveryRequest, oneshot::Sender<Result<Recovery, DriverError>>),
     /// Waits until this orchestrator has applied all earlier writes of other orchestrators.
     CatchUp(oneshot::Sender<()>),
     /// An event of the log that is shared with other orchestrators.
@@ -58,7 +58,7 @@ pub(crate) enum CommandReply {
     /// The command has no result value.
     Done,
     Write(Result<WriteResponse, DriverError>),
-    HandIn(Vec<Settled>),
+    AdoptionRequest(Vec<Settled>),
     Forget(Result<Forgetting, DriverError>),
     Discard(Result<u64, DriverError>),
     Recover(Result<Recovery, DriverError>),
@@ -69,7 +69,7 @@ pub(crate) type Recovery = Result<RecoveryOutcome, RecoverError>;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RecoveryRequest {
-    pub(crate) consent: Consent,
+    pub(crate) consent: AcceptedLosses,
     /// Whether to report the outcome without applying it.
     pub(crate) dry_run: bool,
 }
@@ -122,7 +122,9 @@ impl DriverCommand {
     pub(crate) fn answer(self, reply: CommandReply) {
         match (self, reply) {
             (DriverCommand::Write(_, _, to), CommandReply::Write(answer)) => drop(to.send(answer)),
-            (DriverCommand::HandIn(_, to), CommandReply::HandIn(settled)) => drop(to.send(settled)),
+            (DriverCommand::AdoptionRequest(_, to), CommandReply::AdoptionRequest(settled)) => {
+                drop(to.send(settled))
+            }
             (DriverCommand::Forget(_, to), CommandReply::Forget(forgetting)) => {
                 drop(to.send(forgetting))
             }
@@ -137,7 +139,7 @@ impl DriverCommand {
         }
     }
 
-    /// Replies to the command with an error. A `HandIn` gets no reply, so the node submits its
+    /// Replies to the command with an error. A `AdoptionRequest` gets no reply, so the node submits its
     /// overrides again.
     pub(crate) fn fail(self, why: &DriverError) {
         let reply = match &self {
@@ -176,7 +178,7 @@ impl DriverCommand {
     /// Whether the command changes rules. Such a command waits while nodes may have newer rules
     /// than this orchestrator.
     pub(crate) fn writes(&self) -> bool {
-        matches!(self, DriverCommand::Write(..) | DriverCommand::HandIn(..))
+        matches!(self, DriverCommand::Write(..) | DriverCommand::AdoptionRequest(..))
     }
 
     /// Whether the command can run without the log that is shared with other orchestrators.
@@ -200,7 +202,7 @@ impl CommandReply {
             CommandReply::Forget(forgetting) => !matches!(forgetting, Ok(Forgetting::Done)),
             CommandReply::Discard(discarded) => discarded.is_err(),
             CommandReply::Recover(outcome) => !matches!(outcome, Ok(Ok(_))),
-            CommandReply::HandIn(_) | CommandReply::Done => false,
+            CommandReply::AdoptionRequest(_) | CommandReply::Done => false,
         }
     }
 }

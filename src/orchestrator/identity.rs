@@ -201,7 +201,7 @@ impl ClusterIdentity {
 
     /// Lists the nodes, groups, people and programs whose certificates or tokens come from a
     /// previous cluster key. Disconnected nodes of groups are omitted.
-    pub(crate) fn users_of_former_keys(&self, followers: &Followers) -> Vec<String> {
+    pub(crate) fn users_of_previous_keys(&self, followers: &Followers) -> Vec<String> {
         let current = self.keys.key.public();
         let nodes = followers
             .iter()
@@ -214,7 +214,7 @@ impl ClusterIdentity {
         let groups = groups_with_token_of(followers, &previous);
         let groups = groups.iter().map(|group| format!("group {group}"));
 
-        nodes.chain(groups).chain(self.token.users_of_former_keys()).collect()
+        nodes.chain(groups).chain(self.token.users_of_previous_keys()).collect()
     }
 
     /// The issue time for new credentials, which is after every record of the ledger and before the

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use tradewind_engine::commits::recovery::{Consent, RecoverError};
+use tradewind_engine::commits::recovery::{AcceptedLosses, RecoverError};
 use tradewind_model::ids::Epoch;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::key::{KeyLink, PublicKey};
@@ -96,7 +96,7 @@ pub async fn recover(options: RecoverOptions) -> Result<RecoverReport, RecoverFa
     let local = OrchestratorOptions::local(&options.data);
     let orchestrator = Orchestrator::start(local).await.map_err(RecoverFailure::Start)?;
     let token = options.token.as_deref();
-    let consent = Consent { new_fleet: options.new_fleet, loss: options.accept_loss };
+    let consent = AcceptedLosses { new_fleet: options.new_fleet, loss: options.accept_loss };
     let request = RecoveryRequest { consent, dry_run: false };
     let done = recover::recover(orchestrator.shared(), &options.from, token, request).await;
     orchestrator.shutdown().await;

@@ -26,8 +26,8 @@ use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
 use tradewind_engine::problems::groups::{group_problems, groups};
 use tradewind_engine::problems::host_certificates::{Ordering, host_problems};
-use tradewind_engine::problems::lost_visitors::ended_nodes::stopped_node_problem;
-use tradewind_engine::problems::lost_visitors::{drained_nodes, lost_visitors};
+use tradewind_engine::problems::lost_clients::ended_nodes::stopped_node_problem;
+use tradewind_engine::problems::lost_clients::{drained_nodes, lost_clients};
 use tradewind_engine::problems::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
     refused_check_problems, unreported_nodes,
@@ -130,7 +130,7 @@ pub(crate) fn problems_of(
     let view = shared.records.view();
 
     // Check whether writes are accepted.
-    let store_error = shared.records.trouble();
+    let store_error = shared.records.store_error();
     // Do not report that the log is unread if a failure of the store already explains why.
     let is_reported = |fence: &&Fence| store_error.is_none() || **fence != Fence::Unread;
     let mut problems: Vec<Finding> = view.fence.iter().filter(is_reported).map(fenced).collect();
@@ -175,7 +175,7 @@ pub(crate) fn problems_of(
         problems.extend(certificate_problems(certificates, &traffic.imminent_expiries(now), wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));
         problems.extend(previous_key_problem(
-            &shared.cluster.users_of_former_keys(&shared.fleet.followers()),
+            &shared.cluster.users_of_previous_keys(&shared.fleet.followers()),
         ));
         problems.extend(old_token_problems(&shared.cluster.token.users_of_old_tokens()));
     }
@@ -482,11 +482,11 @@ fn readiness(
         drains.iter().any(|it| it.is(region)) || followers.get(node).is_some_and(is_leaving)
     };
     let drained = drained_nodes(traffic, is_drained, now);
-    problems.extend(lost_visitors(traffic, &drained, now));
+    problems.extend(lost_clients(traffic, &drained, now));
     if !drained.is_empty() {
         shared.fleet.intake.change(move |traffic| {
             for node in &drained {
-                traffic.forget_visitors(node);
+                traffic.reset_request_rate(node);
             }
         });
     }

@@ -123,7 +123,7 @@ impl LedgerRecords {
     }
 
     /// Why the store accepts no writes at present, or `None` if it works.
-    pub(crate) fn trouble(&self) -> Option<String> {
+    pub(crate) fn store_error(&self) -> Option<String> {
         self.store_error.locked().clone()
     }
 

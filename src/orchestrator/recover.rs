@@ -12,7 +12,7 @@ use http_body_util::BodyExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tradewind_control::wire::peer::pull::PullDecoder;
-use tradewind_engine::commits::recovery::{Offer, RecoverError, named_ledger};
+use tradewind_engine::commits::recovery::{OfferedLedger, RecoverError, named_ledger};
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::limits;
@@ -104,7 +104,10 @@ async fn wait_for_followers(shared: &OrchestratorContext, only_these: bool) {
     }
 }
 
-async fn pull_all(from: &[String], token: Option<&str>) -> (Vec<Offer>, Vec<(String, String)>) {
+async fn pull_all(
+    from: &[String],
+    token: Option<&str>,
+) -> (Vec<OfferedLedger>, Vec<(String, String)>) {
     let mut pulls = JoinSet::new();
     for url in from.iter().cloned() {
         let authorization = token.map(|token| format!("Bearer {token}"));
@@ -114,7 +117,7 @@ async fn pull_all(from: &[String], token: Option<&str>) -> (Vec<Offer>, Vec<(Str
         });
     }
 
-    let mut offers: Vec<Offer> = Vec::new();
+    let mut offers: Vec<OfferedLedger> = Vec::new();
     let mut failures = Vec::new();
     while let Some(pulled) = pulls.join_next().await {
         match pulled {
@@ -135,7 +138,7 @@ async fn pull_all(from: &[String], token: Option<&str>) -> (Vec<Offer>, Vec<(Str
     (offers, failures)
 }
 
-async fn pull(url: &str, authorization: Option<String>) -> Result<Offer, PullError> {
+async fn pull(url: &str, authorization: Option<String>) -> Result<OfferedLedger, PullError> {
     let uri = format!("{}/v1/configuration?since=0:0", url.trim_end_matches('/'));
     let mut request = http::Request::get(uri).header("accept", "application/x-protobuf");
     if let Some(authorization) = authorization {
@@ -154,7 +157,7 @@ async fn pull(url: &str, authorization: Option<String>) -> Result<Offer, PullErr
     let delta = read_ledger(response.into_body()).await?;
     let ledger = tokio::task::spawn_blocking(move || named_ledger(&delta));
     let ledger = ledger.await.map_err(|_| PullError::Late)?.map_err(PullError::Refused)?;
-    Ok(Offer { from, ledger })
+    Ok(OfferedLedger { from, ledger })
 }
 
 /// Reads the first delta of a response body, which holds the whole ledger. The rest is not read.

@@ -475,7 +475,7 @@ fn known_followers(known: StoredNodes, head: SignedHead) -> Followers {
         followers.remember_shut_down(node);
     }
     for node in known.forgotten_relays {
-        followers.add_former_relay(node);
+        followers.add_removed_relay(node);
     }
 
     followers.propagation.committed(head, None);

@@ -57,10 +57,10 @@ pub struct Member {
     /// The last result.
     pub result: CheckResult,
     /// Another member has taken the role from it, and it has not stated another role since.
-    pub is_former: bool,
+    pub was_holder: bool,
     /// It passes, and did not respond before.
     pub is_returned: bool,
-    /// It has passed alongside the holder while `is_former` or `is_returned` was set, so it is
+    /// It has passed alongside the holder while `was_holder` or `is_returned` was set, so it is
     /// probably an old primary.
     pub is_rival: bool,
     /// When `result` began.
@@ -162,7 +162,7 @@ impl Election {
                 self.is_holder_used &= !is_split;
             } else if new_holder.as_ref() != Some(new) {
                 heir.result = heir.result.min(member.result);
-                heir.is_former |= member.is_former;
+                heir.was_holder |= member.was_holder;
                 heir.is_rival |= member.is_rival;
             }
         }
@@ -171,10 +171,12 @@ impl Election {
 
     /// What survives a restart: the holder, the previous holders and the rivals, but no result.
     pub fn restarted(&self) -> Election {
-        let kept = self.members.iter().filter_map(|(name, &Member { is_former, is_rival, .. })| {
-            let is_kept = is_former || is_rival || self.holder() == Some(name);
-            is_kept.then(|| (name.clone(), Member { is_former, is_rival, ..Member::default() }))
-        });
+        let kept =
+            self.members.iter().filter_map(|(name, &Member { was_holder, is_rival, .. })| {
+                let is_kept = was_holder || is_rival || self.holder() == Some(name);
+                is_kept
+                    .then(|| (name.clone(), Member { was_holder, is_rival, ..Member::default() }))
+            });
 
         Election {
             holder: self.holder.clone(),
@@ -247,7 +249,7 @@ impl Election {
 
         let is_demoted = |member: &Member| member.result == Other && !self.is_check_unproven;
         for member in self.members.values_mut().filter(|member| is_demoted(member)) {
-            (member.is_former, member.is_rival) = (false, false);
+            (member.was_holder, member.is_rival) = (false, false);
         }
 
         // A holder that is only down remains the holder.
@@ -262,7 +264,7 @@ impl Election {
         let confirmed = self.members[&winner].confirmed;
         for (name, member) in &mut self.members {
             if *name == winner {
-                (member.is_former, member.is_returned, member.is_rival) = (false, false, false);
+                (member.was_holder, member.is_returned, member.is_rival) = (false, false, false);
                 continue;
             }
 
@@ -270,8 +272,8 @@ impl Election {
             // pass.
             let is_beside = member.result == Pass
                 && confirmed.is_some_and(|holder| holder.asked >= member.since + holder.lag);
-            member.is_former |= self.holder.as_ref() == Some(name);
-            member.is_rival |= is_beside && (member.is_former || member.is_returned);
+            member.was_holder |= self.holder.as_ref() == Some(name);
+            member.is_rival |= is_beside && (member.was_holder || member.is_returned);
         }
 
         self.holder = Some(winner);

@@ -13,7 +13,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, Symptom};
 use tradewind_model::reports::responses::Responses;
-use tradewind_model::reports::summary::{NodeDetails, RolloutFigures, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, RolloutStats, TrafficSummary};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_model::samples::{id, s};
 use tradewind_test_support::sized;
@@ -69,9 +69,9 @@ impl Node {
                 continue;
             }
             new.outcomes[Symptom::Failed] += u64::from(status == 500);
-            new.figures.responses.add(Responses::place(status, 900, true), 1);
+            new.stats.responses.add(Responses::place(status, 900, true), 1);
             let millis = self.millis - 10.0 * (1.0 - rng.random::<f64>()).ln();
-            new.figures.latencies.add(Latencies::bucket(Duration::from_secs_f64(millis / 1e3)), 1);
+            new.stats.latencies.add(Latencies::bucket(Duration::from_secs_f64(millis / 1e3)), 1);
         }
         while let Fault::Hangs(patience) = fault
             && self.waiting.front().is_some_and(|at| *at <= second)
@@ -80,7 +80,7 @@ impl Node {
             new.outcomes.requests += 1;
             new.outcomes[Symptom::of_leaving(Duration::from_secs(patience))] += 1;
         }
-        new.figures.requests = new.outcomes.answered();
+        new.stats.requests = new.outcomes.answered();
         self.now.add(&new);
         self.member.requests = new.outcomes.requests;
         new
@@ -89,9 +89,9 @@ impl Node {
     fn report(&self, new: &ObservedTraffic, version: Version, uses_new: bool) -> TrafficSummary {
         let (now, before, waiting) = (self.now, self.before, self.waiting.len() as u32);
         let rollouts =
-            vec![RolloutFigures { rule: id("shop"), version, uses_new, now, before, waiting }];
+            vec![RolloutStats { rule: id("shop"), version, uses_new, now, before, waiting }];
         TrafficSummary {
-            total: new.figures.requests,
+            total: new.stats.requests,
             rollouts,
             details: Some(NodeDetails { total: new.outcomes, ..NodeDetails::default() }),
             ..TrafficSummary::default()

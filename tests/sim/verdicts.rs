@@ -18,8 +18,8 @@ use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_engine::problems::assessment::presentation::{shown, worst_first};
 use tradewind_engine::problems::assessment::{UrgencyContext, assess};
-use tradewind_engine::problems::lost_visitors::ended_nodes::stranded_by_shutdown;
-use tradewind_engine::problems::lost_visitors::lost_visitors;
+use tradewind_engine::problems::lost_clients::ended_nodes::stranded_by_shutdown;
+use tradewind_engine::problems::lost_clients::lost_clients;
 use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::refusals::changes::{PastVersion, Versions};
@@ -632,7 +632,7 @@ impl FaultSimulation {
         let overview = Overview::for_problems(&self.traffic, &self.rules, now);
         let mut found = traffic_problems(&overview, &self.traffic, &self.rules, &versions, now);
         found.extend(refusal_problems(&self.traffic, &versions, now));
-        found.extend(lost_visitors(&self.traffic, &BTreeSet::new(), now));
+        found.extend(lost_clients(&self.traffic, &BTreeSet::new(), now));
         if let Some(second) = self.node_died.filter(|_| self.has_shut_down) {
             found.extend(stranded_by_shutdown(
                 &self.traffic,

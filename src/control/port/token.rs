@@ -202,7 +202,7 @@ impl PortAuthenticator {
     }
 
     /// Lists the holders of tokens that a previous cluster key has signed.
-    pub fn users_of_former_keys(&self) -> Vec<String> {
+    pub fn users_of_previous_keys(&self) -> Vec<String> {
         let Some(state) = &self.cluster else { return Vec::new() };
         self.in_use.of_previous_key(&state.keys())
     }

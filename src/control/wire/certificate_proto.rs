@@ -71,13 +71,13 @@ pub fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError> {
 /// Encodes a previous ACME account key. The cluster key file stores it after an encoded key link,
 /// which is the record of a key rotation.
 pub fn encode_previous_account_key(key: &[u8]) -> Vec<u8> {
-    proto::FormerAccountKey { key: Bytes::copy_from_slice(key) }.encode_to_vec()
+    proto::PreviousAccountKey { key: Bytes::copy_from_slice(key) }.encode_to_vec()
 }
 
 /// Returns the previous ACME account key that follows an encoded key link, or empty bytes if there
 /// is none.
 pub fn decode_previous_account_key(link: &[u8]) -> Bytes {
-    proto::FormerAccountKey::decode(link).unwrap_or_default().key
+    proto::PreviousAccountKey::decode(link).unwrap_or_default().key
 }
 
 /// The first byte of each record. No protobuf message starts with it, because field number 0 is

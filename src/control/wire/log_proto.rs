@@ -248,7 +248,10 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
 
 /// Converts a version that is filed in a rule's history. If the entry's delta has the same record,
 /// only the rule's id is written.
-fn history_entry_to_proto(filed: &RuleHistoryEntry, records: &Records<'_>) -> proto::LogFiled {
+fn history_entry_to_proto(
+    filed: &RuleHistoryEntry,
+    records: &Records<'_>,
+) -> proto::LogHistoryEntry {
     let is_in_delta = records.get(&filed.record.id) == Some(&&filed.record);
     let (rule, record) = if is_in_delta {
         (filed.record.id.as_str().to_owned(), Bytes::new())
@@ -256,7 +259,7 @@ fn history_entry_to_proto(filed: &RuleHistoryEntry, records: &Records<'_>) -> pr
         (String::new(), encode_noted(&filed.record, &CommitNote::default()).into())
     };
 
-    proto::LogFiled {
+    proto::LogHistoryEntry {
         kind: filed.kind as u32,
         node: EmptyIsNone.write(&filed.node),
         author: filed.note.author().to_owned(),
@@ -268,7 +271,7 @@ fn history_entry_to_proto(filed: &RuleHistoryEntry, records: &Records<'_>) -> pr
 }
 
 fn history_entry_from_proto(
-    filed: proto::LogFiled,
+    filed: proto::LogHistoryEntry,
     records: &Records<'_>,
 ) -> Result<RuleHistoryEntry, WireError> {
     let record = if filed.record.is_empty() {

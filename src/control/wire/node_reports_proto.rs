@@ -33,7 +33,7 @@ pub struct NodeReport {
     pub tick: u64,
 }
 
-message!(NodeReport as proto::RelayResponse {
+message!(NodeReport as proto::NodeReportsResponse {
     node,
     stream = AsIs,
     age: age_ms = Millis,
@@ -41,35 +41,40 @@ message!(NodeReport as proto::RelayResponse {
     tick = AsIs,
 });
 
-pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
+pub fn node_report_message(report: &NodeReport) -> proto::NodeReportsResponse {
     let said = report.said.as_ref().map(|said| follow_requests(said).swap_remove(0));
-    proto::RelayResponse { said, ..report.to_wire() }
+    proto::NodeReportsResponse { said, ..report.to_wire() }
 }
 
 /// Builds a message with the sending orchestrator's state. It names no node.
-pub fn state_message(time: WallTime, error: String) -> proto::RelayResponse {
-    let state = proto::OrchestratorState { time_ms: time.0, trouble: error };
-    proto::RelayResponse { state: Some(state), ..proto::RelayResponse::default() }
+pub fn state_message(time: WallTime, error: String) -> proto::NodeReportsResponse {
+    let state = proto::OrchestratorState { time_ms: time.0, error };
+    proto::NodeReportsResponse { state: Some(state), ..proto::NodeReportsResponse::default() }
 }
 
 /// Builds a message that forwards a `sync` heartbeat. It names no node.
-pub fn passed_on_heartbeat(heartbeat: &SyncReport) -> proto::RelayResponse {
+pub fn passed_on_heartbeat(heartbeat: &SyncReport) -> proto::NodeReportsResponse {
     let heartbeat = Some(heartbeat_message(heartbeat));
-    proto::RelayResponse { heartbeat, ..proto::RelayResponse::default() }
+    proto::NodeReportsResponse { heartbeat, ..proto::NodeReportsResponse::default() }
 }
 
 /// Builds a message with batches of purges. Send it only to an orchestrator that has stated its
 /// purge positions, which say how far it has read each log of purges.
-pub fn purges_message(update: &PurgeUpdate) -> proto::RelayResponse {
-    proto::RelayResponse { purges: Some(update.to_wire()), ..proto::RelayResponse::default() }
+pub fn purges_message(update: &PurgeUpdate) -> proto::NodeReportsResponse {
+    proto::NodeReportsResponse {
+        purges: Some(update.to_wire()),
+        ..proto::NodeReportsResponse::default()
+    }
 }
 
 /// Parses a node report. Returns `None` for a kind of message that only a later release sends.
-pub fn read_node_report(message: &proto::RelayResponse) -> Result<Option<NodeReport>, WireError> {
+pub fn read_node_report(
+    message: &proto::NodeReportsResponse,
+) -> Result<Option<NodeReport>, WireError> {
     let said = match &message.said {
         None => None,
         Some(said) => match NodeReader::default().push(said)? {
-            Some(FromNode::Ledger(_) | FromNode::HandIn(_)) | None => return Ok(None),
+            Some(FromNode::Ledger(_) | FromNode::AdoptionRequest(_)) | None => return Ok(None),
             read => read,
         },
     };

@@ -59,7 +59,7 @@ impl Commits {
     /// would let the author forget its override.
     pub fn adopt_overrides(
         &mut self,
-        handed_in: &[Override],
+        submitted: &[Override],
         reader: &dyn OutlineReader,
         now: WallTime,
     ) -> Adoption {
@@ -68,16 +68,16 @@ impl Commits {
             return adoption;
         }
 
-        if self.ledger.head().revision.0 == 0 && !handed_in.is_empty() {
+        if self.ledger.head().revision.0 == 0 && !submitted.is_empty() {
             self.founded = Some(now);
         }
         let founding = TIMES.founding.as_secs() * 1_000;
         let is_first = self.founded.is_some_and(|at| now.0 < at.0 + founding);
 
-        let mut settled: Vec<Option<Settled>> = vec![None; handed_in.len()];
-        let refusals = self.refusals(handed_in, is_first);
-        for at in in_order(handed_in) {
-            let offered = &handed_in[at];
+        let mut settled: Vec<Option<Settled>> = vec![None; submitted.len()];
+        let refusals = self.refusals(submitted, is_first);
+        for at in in_order(submitted) {
+            let offered = &submitted[at];
             // The author is checked again, because an earlier iteration may have pinned its key.
             let refusal = refusals[at].or_else(|| self.author_refusal(offered, is_first));
             settled[at] = Some(match refusal {
@@ -222,12 +222,12 @@ impl Commits {
     /// Returns the reason for refusing each override, or `None` for an acceptable override.
     ///
     /// A node hands in the prerequisites of an override before it or together with it. A
-    /// prerequisite that is neither in `handed_in` nor in the ledger has therefore been refused.
-    fn refusals(&self, handed_in: &[Override], is_first: bool) -> Vec<Option<&'static str>> {
+    /// prerequisite that is neither in `submitted` nor in the ledger has therefore been refused.
+    fn refusals(&self, submitted: &[Override], is_first: bool) -> Vec<Option<&'static str>> {
         let mut refusals: Vec<_> =
-            handed_in.iter().map(|one| self.refusal(one, is_first)).collect();
+            submitted.iter().map(|one| self.refusal(one, is_first)).collect();
 
-        let valid = handed_in.iter().zip(&mut refusals).filter(|(_, refusal)| refusal.is_none());
+        let valid = submitted.iter().zip(&mut refusals).filter(|(_, refusal)| refusal.is_none());
         let (valid, open): (Vec<&Override>, Vec<_>) = valid.unzip();
         let ready = ready(&valid, |mark| mark.is_void_beside(&self.ledger));
         for (refusal, is_ready) in open.into_iter().zip(ready) {
@@ -329,18 +329,18 @@ impl Commits {
 }
 
 /// Returns the indexes of the overrides, in the order in which they are settled.
-fn in_order(handed_in: &[Override]) -> Vec<usize> {
-    let mut order: Vec<usize> = (0..handed_in.len()).collect();
+fn in_order(submitted: &[Override]) -> Vec<usize> {
+    let mut order: Vec<usize> = (0..submitted.len()).collect();
     order.sort_by_cached_key(|at| {
-        let offered = &handed_in[*at];
+        let offered = &submitted[*at];
         (&offered.id, Reverse(offered.version), &offered.node, offered.hash())
     });
 
     let mut written: BTreeMap<&RuleId, WallTime> = BTreeMap::new();
     for at in &order {
-        written.entry(&handed_in[*at].id).or_insert(handed_in[*at].written);
+        written.entry(&submitted[*at].id).or_insert(submitted[*at].written);
     }
-    order.sort_by_key(|at| written.get(&handed_in[*at].id));
+    order.sort_by_key(|at| written.get(&submitted[*at].id));
     order
 }
 

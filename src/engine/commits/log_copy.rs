@@ -11,7 +11,7 @@ use tradewind_model::moment::WallTime;
 use super::fence::Fence;
 use super::history_entry::RuleHistoryEntry;
 use super::known_heads::HeadOrigin;
-use super::recovery::Offer;
+use super::recovery::OfferedLedger;
 use super::sequencer::Commits;
 use super::write_memory::Remembered;
 
@@ -40,7 +40,7 @@ impl Commits {
         key: &PrivateKey,
         now: WallTime,
     ) -> Result<TakenOver, Refusal> {
-        let offer = Offer { from: None, ledger: copy.ledger.clone() };
+        let offer = OfferedLedger { from: None, ledger: copy.ledger.clone() };
         let filed = self.merge(&offer, key, now)?;
 
         // Take over the copy's known heads. If its newest head is part of this history, so are the

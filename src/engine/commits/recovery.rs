@@ -28,7 +28,7 @@ use crate::merge::{Merge, merge};
 
 /// A ledger that is offered for merging.
 #[derive(Clone, Debug)]
-pub struct Offer {
+pub struct OfferedLedger {
     /// The node that sent the ledger, if known.
     pub from: Option<NodeId>,
     /// The ledger to merge.
@@ -37,7 +37,7 @@ pub struct Offer {
 
 /// The losses that an operator accepts in a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Consent {
+pub struct AcceptedLosses {
     /// Start without rules if no node has a ledger.
     pub new_fleet: bool,
     /// Continue without the ledgers that nodes have reported but not sent.
@@ -135,7 +135,7 @@ impl Commits {
     /// Fails if the merged ledger would hold too many rules. The state is then unchanged.
     pub fn merge(
         &mut self,
-        offer: &Offer,
+        offer: &OfferedLedger,
         key: &PrivateKey,
         now: WallTime,
     ) -> Result<Vec<RuleHistoryEntry>, Refusal> {
@@ -256,8 +256,8 @@ impl Commits {
     /// Fails if a merge fails, or if `consent` does not cover a loss. The state is then unchanged.
     pub fn recover(
         &mut self,
-        mut offers: Vec<Offer>,
-        consent: Consent,
+        mut offers: Vec<OfferedLedger>,
+        consent: AcceptedLosses,
         key: &PrivateKey,
         now: WallTime,
     ) -> Result<Recovered, RecoverError> {
@@ -331,7 +331,7 @@ impl Commits {
     }
 }
 
-impl Offer {
+impl OfferedLedger {
     /// Builds the history entry for a losing version from either ledger. Returns `None` for a
     /// retired record, which has no body to keep.
     fn archived(&self, record: &Arc<Record>) -> Option<RuleHistoryEntry> {

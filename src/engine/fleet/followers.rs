@@ -33,7 +33,7 @@ pub struct Followers {
     known: BTreeMap<NodeId, Follower>,
     streams: u64,
     /// Relays that were forgotten or came back as ordinary nodes, the latest last.
-    former_relays: VecDeque<NodeId>,
+    removed_relays: VecDeque<NodeId>,
     /// Tracks which nodes each commit has reached.
     pub propagation: Propagation,
 }
@@ -70,7 +70,7 @@ pub struct Follower {
     replaced: Option<NodeAddresses>,
     /// The number of open streams that have replaced each other in quick succession.
     takeovers: u32,
-    sighted: Option<Fed>,
+    indirect: Option<Fed>,
     keeps_drain: Option<bool>,
     ports: Option<Vec<NamedPort>>,
     pub(crate) balancer: Option<BalancerSettings>,
@@ -169,16 +169,16 @@ impl Followers {
     }
 
     /// Records that a node is no longer a relay. Only the latest `limits::RELAYS` names are kept.
-    pub fn add_former_relay(&mut self, node: NodeId) {
-        if self.former_relays.len() >= limits::RELAYS {
-            self.former_relays.pop_front();
+    pub fn add_removed_relay(&mut self, node: NodeId) {
+        if self.removed_relays.len() >= limits::RELAYS {
+            self.removed_relays.pop_front();
         }
-        self.former_relays.push_back(node);
+        self.removed_relays.push_back(node);
     }
 
     /// Relays that were forgotten, or came back as ordinary nodes.
-    pub fn former_relays(&self) -> impl Iterator<Item = &NodeId> {
-        self.former_relays.iter()
+    pub fn removed_relays(&self) -> impl Iterator<Item = &NodeId> {
+        self.removed_relays.iter()
     }
 
     /// Returns the result that `forget` would have, without changing anything.
@@ -196,7 +196,7 @@ impl Followers {
         if forgetting == Forgetting::Done {
             let removed = self.known.remove(node);
             if removed.is_some_and(|follower| follower.hello.is_relay()) {
-                self.add_former_relay(node.clone());
+                self.add_removed_relay(node.clone());
             }
             self.propagation.forget(node);
         }
@@ -223,9 +223,9 @@ impl Followers {
 
         // Track whether the node has stopped being a relay.
         if hello.is_relay() {
-            self.former_relays.retain(|node| *node != hello.node);
+            self.removed_relays.retain(|node| *node != hello.node);
         } else if self.known.get(&hello.node).is_some_and(|held| held.hello.is_relay()) {
-            self.add_former_relay(hello.node.clone());
+            self.add_removed_relay(hello.node.clone());
         }
 
         // Number the stream, and find or create the node's entry.
@@ -417,7 +417,7 @@ impl Follower {
             opened: None,
             replaced: None,
             takeovers: 0,
-            sighted: None,
+            indirect: None,
             keeps_drain: None,
             balancer: None,
             ports: None,

@@ -153,7 +153,7 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     // Neighbours can still report the alarm and the rejected rules of an absent node.
     let is_absent = matches!(found[0].state, NodeState::Gone | NodeState::Silent);
     if let Some(fed) = follower.fed(seen.now).filter(|fed| is_absent && fed.is_confirmed()) {
-        found.extend(fed.sighting.has_alarm.then(|| {
+        found.extend(fed.indirect_report.has_alarm.then(|| {
             Condition::new(
                 NodeState::Alarm,
                 "neighbours report that the node has raised an alarm".to_owned(),
@@ -260,7 +260,7 @@ impl Condition {
 
     fn explain_feeding(&mut self, fed: &Fed, seen: &Observation) {
         let by = &fed.by;
-        let revision = fed.sighting.position.revision;
+        let revision = fed.indirect_report.position.revision;
         let doubt = match (fed.is_stuck(), fed.is_confirmed()) {
             (true, _) => format!(", but it is not receiving revision {}", seen.head.revision),
             (false, false) => " (unconfirmed: the node does not report rejected rules)".to_owned(),

@@ -40,7 +40,7 @@ struct TrackStep {
 
 /// Which nodes one commit has reached, and how fast.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Spread {
+pub struct CommitReach {
     /// Whether the commit is recent enough to know the times.
     pub timed: bool,
     /// The nodes that have activated the commit or a later one.
@@ -127,7 +127,7 @@ impl Propagation {
         &self,
         position: Position,
         nodes: impl Iterator<Item = &'a NodeId>,
-    ) -> Spread {
+    ) -> CommitReach {
         // Find when the commit was published. Commits that were published together share the time
         // of the last one.
         let at = self.commits.partition_point(|(head, _)| head.position() < position);
@@ -136,7 +136,7 @@ impl Propagation {
             if is_recent { self.commits.get(at).and_then(|(_, moment)| *moment) } else { None };
 
         // Collect the nodes that have the commit, and how long it took to reach each.
-        let mut spread = Spread { timed: published.is_some(), ..Spread::default() };
+        let mut spread = CommitReach { timed: published.is_some(), ..CommitReach::default() };
         let mut times: Vec<(Duration, &NodeId)> = Vec::new();
         for node in nodes {
             let Some((step, known)) = self.tracks.get(node).and_then(|t| t.first_at(position))

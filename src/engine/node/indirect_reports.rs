@@ -15,8 +15,8 @@ use tradewind_model::ledger::head::SignedHead;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::protocol::follow::{FeedState, Path};
 use tradewind_model::protocol::report_details::{
-    IndirectReport, MAX_INDIRECT_REJECTIONS, MAX_INDIRECT_REPORTS, MAX_INDIRECT_SUMMARIES,
-    SIGHTING_TTL, SignedSummary,
+    INDIRECT_REPORT_TTL, IndirectReport, MAX_INDIRECT_REJECTIONS, MAX_INDIRECT_REPORTS,
+    MAX_INDIRECT_SUMMARIES, SignedSummary,
 };
 
 use super::super::times::TIMES;
@@ -66,7 +66,7 @@ impl Engine {
 
         // Drop the expired indirect reports, and keep the newest one of each node.
         let IndirectReports { newest, last, has_news, tell_at, .. } = &mut self.indirect_reports;
-        newest.retain(|_, held| held.age(now) < SIGHTING_TTL);
+        newest.retain(|_, held| held.age(now) < INDIRECT_REPORT_TTL);
 
         for report in received.into_iter().filter(|report| report.node != self.config.node) {
             let held = newest.get(&report.node);
@@ -185,7 +185,7 @@ impl Engine {
     /// Whether an orchestrator is alive but may not receive this node's reports in time.
     fn needs_reporter(&self, now: Moment) -> bool {
         (self.feed.state != FeedState::Live || self.replica.path == Path::Peer)
-            && self.replica.staleness(now).is_some_and(|age| age < SIGHTING_TTL)
+            && self.replica.staleness(now).is_some_and(|age| age < INDIRECT_REPORT_TTL)
             && !self.is_provisional()
     }
 }
@@ -197,7 +197,7 @@ impl IndirectReports {
         let later = self.newest.values().filter(move |held| held.number > number);
         let aged =
             later.map(move |held| IndirectReport { age: held.age(now), ..held.report.clone() });
-        aged.filter(|report| report.age < SIGHTING_TTL)
+        aged.filter(|report| report.age < INDIRECT_REPORT_TTL)
     }
 }
 

@@ -215,7 +215,7 @@ impl Engine {
             config,
         };
 
-        if engine.replica.set.former.is_some() {
+        if engine.replica.set.previous_ledger.is_some() {
             let alarm = "the previous fleet's rules stay active until an orchestrator of the \
                          trusted fleet sends new rules";
             engine.emit(Event::Alarm(alarm.to_string()));

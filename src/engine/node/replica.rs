@@ -108,7 +108,7 @@ impl RuleReplica {
 
         // Treat a ledger that is no longer trusted as that of a previous fleet.
         let is_trusted = |ledger: &Ledger| trust.accepts_head(ledger.signed());
-        let (ledger, former) = match keep.ledger {
+        let (ledger, previous_ledger) = match keep.ledger {
             Some(ledger) if !is_trusted(&ledger) => (None, Some(ledger)),
             ledger => (ledger, None),
         };
@@ -116,7 +116,7 @@ impl RuleReplica {
 
         // Forget the highest position if the cluster has changed, because positions are only
         // comparable within one cluster.
-        let is_other = former.is_some() || is_new_trust && ledger.is_none();
+        let is_other = previous_ledger.is_some() || is_new_trust && ledger.is_none();
         let high_water = if is_other { None } else { keep.high_water };
         let high_water = high_water.max(ledger.as_ref().map(Ledger::position));
 
@@ -125,7 +125,7 @@ impl RuleReplica {
             keep.certificate.filter(|own| trust.accepts_certificate(own, own.cluster));
         let beacon = keep.beacon.filter(|beacon| trust.accepts_beacon(beacon));
 
-        let mut set = RuleSet { ledger, former, ..RuleSet::default() };
+        let mut set = RuleSet { ledger, previous_ledger, ..RuleSet::default() };
         for held in keep.overrides.iter() {
             if held.holds() && held.void_beside(set.ledger.as_ref()).is_none() {
                 set.overrides.merge(held.clone());
@@ -159,7 +159,7 @@ impl RuleReplica {
         StoredState {
             // Store the previous fleet's ledger for as long as requests use it, which is until the
             // new ledger has rules.
-            ledger: self.set.former.clone().or_else(|| self.set.ledger.clone()),
+            ledger: self.set.previous_ledger.clone().or_else(|| self.set.ledger.clone()),
             set_aside: self.set_aside.clone(),
             high_water: self.high_water,
             overrides: self.set.overrides.clone(),
@@ -254,7 +254,7 @@ impl RuleReplica {
         let ledger = self.set.ledger.as_ref();
         let is_foreign = ledger.is_some_and(|ledger| !self.trust.accepts_head(ledger.signed()));
         if is_foreign {
-            self.set.former = self.set.ledger.take();
+            self.set.previous_ledger = self.set.ledger.take();
             self.set_aside = None;
             self.high_water = None;
             self.known = None;
@@ -394,7 +394,7 @@ impl RuleReplica {
         }
 
         // Stop using a previous fleet's rules once the new ledger has any.
-        let previous = if self.has_rules() { self.set.former.take() } else { None };
+        let previous = if self.has_rules() { self.set.previous_ledger.take() } else { None };
         let replaced = delta.is_replace() || previous.is_some();
         let mut ids: Vec<RuleId> = delta.records.iter().map(|record| record.id.clone()).collect();
         let rules = ids.len();
@@ -599,7 +599,7 @@ impl RuleReplica {
 
     /// Returns all overrides that, as far as this node knows, no orchestrator has adopted or
     /// rejected yet.
-    pub(super) fn to_hand_in(&self) -> Vec<Override> {
+    pub(super) fn awaiting_adoption(&self) -> Vec<Override> {
         let held = self.set.overrides.iter().map(|held| (**held).clone());
         let own = self.authored.values().filter(|own| {
             self.set.overrides.of(&own.id).is_none_or(|held| held.hash() != own.hash())

@@ -178,7 +178,7 @@ impl Engine {
         if self.feed.open_ticket().is_some() {
             let overrides = won.iter().filter_map(|id| self.replica.set.overrides.of(id));
             let handed: Vec<Override> = overrides.map(|held| (**held).clone()).collect();
-            self.effects.push_back(Effect::HandIn(handed));
+            self.effects.push_back(Effect::AdoptionRequest(handed));
         }
         self.report_due = true;
     }

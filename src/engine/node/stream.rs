@@ -144,19 +144,19 @@ impl Engine {
         self.neighbourhood.introduced(welcome.peers, now, &mut self.rng);
 
         self.report_due = true;
-        self.hand_in();
+        self.request_adoption();
     }
 
     /// Sends the orchestrator all overrides that have not been adopted or rejected yet. The stream
     /// splits them into messages.
-    pub(super) fn hand_in(&mut self) {
+    pub(super) fn request_adoption(&mut self) {
         if self.feed.open_ticket().is_none() {
             return;
         }
 
-        let overrides = self.replica.to_hand_in();
+        let overrides = self.replica.awaiting_adoption();
         if !overrides.is_empty() {
-            self.effects.push_back(Effect::HandIn(overrides));
+            self.effects.push_back(Effect::AdoptionRequest(overrides));
         }
     }
 

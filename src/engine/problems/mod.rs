@@ -12,7 +12,7 @@ pub mod fleet_certificates;
 pub mod groups;
 pub mod host_certificates;
 pub mod level_problems;
-pub mod lost_visitors;
+pub mod lost_clients;
 pub mod peer_orchestrators;
 pub mod readiness;
 pub mod refusal_problems;

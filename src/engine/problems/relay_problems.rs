@@ -113,10 +113,10 @@ pub(super) fn is_hidden_by_relays(
     let cut_off = nodes.filter(|node| node.relay_problems.iter().any(is_blocking));
     let cut_off: BTreeSet<&String> = cut_off.map(|node| &node.region).collect();
 
-    let is_witness = |(region, address): &(String, TargetAddress)| {
+    let reaches_target = |(region, address): &(String, TargetAddress)| {
         address == target && !cut_off.contains(region)
     };
-    !cut_off.is_empty() && !overview.flows.keys().any(is_witness)
+    !cut_off.is_empty() && !overview.flows.keys().any(reaches_target)
 }
 
 /// Collects the reported relay problems that `is_wanted` accepts. `is_wanted` also receives the

@@ -124,7 +124,7 @@ impl RelayRegions<'_> {
             Some(relay) => {
                 relay.shut_down || relay.stream.is_none() && relay.hello.group().is_some()
             }
-            None => self.followers.former_relays().any(|previous| previous.as_str() == node),
+            None => self.followers.removed_relays().any(|previous| previous.as_str() == node),
         }
     }
 

@@ -16,7 +16,7 @@ use crate::fleet::problem::{ClauseRole, Finding, named};
 use crate::fleet::problem_kind::ProblemKind;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
-use crate::traffic::rule_target::TargetPlace;
+use crate::traffic::rule_target::RuleTargetKey;
 
 /// The minimum number of targets with the same fault that are shown as one problem.
 pub(super) const MIN_GROUP_SIZE: usize = 3;
@@ -133,10 +133,10 @@ fn users<'a>(
             }
 
             // Add the failed health checks and attempts that nodes report for this rule.
-            let key = TargetPlace {
+            let key = RuleTargetKey {
                 rule: id.clone(),
                 version: Some(*version),
-                place: rule.place_of(index),
+                number: rule.number_of(index),
             };
             let Some(evidence) = traffic.rule_target(&key) else { continue };
             users.fails_check |=

@@ -374,7 +374,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
         let Some(row) = traffic.rules.get(id) else { continue };
         let watched = || {
             let current = row.targets.iter().filter(|it| it.key.version == Some(*version));
-            current.filter_map(|it| Some((it.key.place, it.rejections.as_ref()?)))
+            current.filter_map(|it| Some((it.key.number, it.rejections.as_ref()?)))
         };
 
         // Find the targets that keep rejecting most of their requests.

@@ -292,9 +292,9 @@ impl SuspectChange<'_> {
 
     /// The targets that undoing the change would bring back.
     pub(crate) fn removed_targets(&self) -> Vec<&str> {
-        let former =
+        let previous =
             self.before.into_iter().flat_map(|it| it.targets.difference(&self.current.targets));
-        former.map(String::as_str).collect()
+        previous.map(String::as_str).collect()
     }
 
     /// Whether the change created a rule. False for a new site, which applies to the requests of

@@ -50,7 +50,7 @@ impl<'a> VersionComparison<'a> {
     pub(crate) fn of(nodes: &'a [NodeStats]) -> VersionComparison<'a> {
         let (new, old): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.uses_new);
         let mut fleet = sum(nodes.iter().map(|node| &node.before));
-        if fleet.figures.requests.answered < RELIABLE_BASELINE_REQUESTS {
+        if fleet.stats.requests.answered < RELIABLE_BASELINE_REQUESTS {
             for node in &old {
                 fleet.add(&node.now);
             }
@@ -110,7 +110,7 @@ impl<'a> VersionComparison<'a> {
     /// targets.
     pub(crate) fn slower(&self) -> Option<String> {
         let has_baseline =
-            |node: &&NodeStats| node.before.figures.latencies.count() >= MIN_TIMED_REQUESTS;
+            |node: &&NodeStats| node.before.stats.latencies.count() >= MIN_TIMED_REQUESTS;
         let [new, old] = [&self.new, &self.old]
             .map(|all| all.iter().copied().filter(has_baseline).collect::<Vec<_>>());
 
@@ -123,8 +123,8 @@ impl<'a> VersionComparison<'a> {
             new.own.1 >= MIN_TIMED_REQUESTS && new.evidence(measure, &old) >= CLEAR_EVIDENCE
         })?;
 
-        let now = sum(new.iter().map(|node| &node.now)).figures.latencies;
-        let before = sum(new.iter().map(|node| &node.before)).figures.latencies;
+        let now = sum(new.iter().map(|node| &node.now)).stats.latencies;
+        let before = sum(new.iter().map(|node| &node.before)).stats.latencies;
         let [took, usual] =
             [now, before].map(|it| millis(it.quantile(*quantile).unwrap_or_default()));
 

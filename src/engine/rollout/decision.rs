@@ -148,7 +148,7 @@ fn misses_requests(
         // Estimate how many requests should have come. Skip nodes whose total traffic has dropped,
         // because requests that the rule no longer matches would still arrive there.
         let visited = nodes.iter().filter(|node| node.uses_new && !node.is_deserted);
-        let before: f64 = visited.map(|node| node.before.figures.requests.answered as f64).sum();
+        let before: f64 = visited.map(|node| node.before.stats.requests.answered as f64).sum();
         let [others_before, others, came] =
             [&old.before, &old.comparable(), &new.now].map(|of| of.requests.answered as f64);
         let expected = others * before / others_before.max(1.0);

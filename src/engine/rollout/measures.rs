@@ -38,19 +38,19 @@ const fn measure(
 /// The measures for the outcomes of requests.
 pub(super) const ENDINGS: [Measure; 8] = [
     measure("requests failed", (0.01, 0.5), Some(0.05), |of, _| {
-        (of.figures.requests.failed, of.figures.requests.answered)
+        (of.stats.requests.failed, of.stats.requests.answered)
     }),
     measure("responses were truncated", (0.01, 0.5), Some(0.05), |of, _| {
-        responses(of, of.figures.responses.broken())
+        responses(of, of.stats.responses.broken())
     }),
     measure("responses had a 4xx status", (0.05, 0.5), Some(0.5), |of, _| {
-        responses(of, of.figures.responses.refused())
+        responses(of, of.stats.responses.refused())
     }),
     measure("responses were redirects", (0.2, 0.0), None, |of, _| {
-        responses(of, of.figures.responses.redirected())
+        responses(of, of.stats.responses.redirected())
     }),
     measure("responses were empty or nearly empty", (0.2, 0.0), None, |of, usual| {
-        responses(of, of.figures.responses.small(&usual.figures.responses))
+        responses(of, of.stats.responses.small(&usual.stats.responses))
     }),
     measure("requests were cancelled", (0.05, 1.0), None, |of, _| with(of, Symptom::Cancelled)),
     measure(
@@ -75,7 +75,7 @@ pub(super) const REFUSALS: Measure =
     measure("requests were refused", (0.1, 0.0), None, |of, _| with(of, Symptom::Refused));
 
 fn responses(of: &ObservedTraffic, part: u64) -> Fraction {
-    (part, of.figures.responses.count())
+    (part, of.stats.responses.count())
 }
 
 fn with(of: &ObservedTraffic, symptom: Symptom) -> Fraction {
@@ -85,9 +85,9 @@ fn with(of: &ObservedTraffic, symptom: Symptom) -> Fraction {
 /// Counts the requests that took much longer than the baseline's `quantile`. The limit is rounded
 /// up to a bucket boundary, so that both histograms are cut at the same place.
 fn slow(of: &ObservedTraffic, usual: &ObservedTraffic, quantile: f64) -> Fraction {
-    let expected = usual.figures.latencies.quantile(quantile).unwrap_or(f64::INFINITY);
+    let expected = usual.stats.latencies.quantile(quantile).unwrap_or(f64::INFINITY);
     let limit = (expected * SLOW_FACTOR).max(expected + SLOWER_MS);
-    (of.figures.latencies.above(limit), of.figures.latencies.count())
+    (of.stats.latencies.above(limit), of.stats.latencies.count())
 }
 
 /// The factor by which a request must exceed the usual latency to be slow.

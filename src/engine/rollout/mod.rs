@@ -3,7 +3,7 @@
 //! The functions are pure. Reports and the time are arguments, and no state is kept between
 //! decisions, so any orchestrator can make the next one.
 //!
-//! `figures` holds the nodes' reports, `comparison` assesses one rule with the statistics of
+//! `stats` holds the nodes' reports, `comparison` assesses one rule with the statistics of
 //! `evidence`, `stages` chooses the next nodes, and `decision` combines the results.
 
 pub mod comparison;

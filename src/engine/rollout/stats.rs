@@ -10,8 +10,8 @@ use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
-use tradewind_model::reports::summary::{RolloutFigures, TrafficSummary};
-use tradewind_model::reports::traffic::Figures;
+use tradewind_model::reports::summary::{RolloutStats, TrafficSummary};
+use tradewind_model::reports::traffic::RequestStats;
 
 use super::super::times::TIMES;
 
@@ -38,7 +38,7 @@ struct StageReport {
     version: Version,
     /// The `rate` of the node when the rollout began.
     rate_before: f64,
-    figures: NodeStats,
+    stats: NodeStats,
     /// The node's stats in the previous stage, if it used the old version then.
     as_control: Option<Box<NodeStats>>,
 }
@@ -82,12 +82,12 @@ pub struct Group {
     /// The number of nodes that have reported.
     pub nodes: usize,
     /// The nodes' stats since the stage began.
-    pub now: Figures,
+    pub now: RequestStats,
     /// The nodes' stats before the rollout.
-    pub before: Figures,
+    pub before: RequestStats,
     /// The part of `now` from nodes that had no requests before the rollout, for example because they
     /// have joined or restarted since.
-    pub without_baseline: Figures,
+    pub without_baseline: RequestStats,
     /// Requests that wait for a response.
     pub waiting: u64,
 }
@@ -98,9 +98,9 @@ pub struct SingleNode {
     /// The node's name.
     pub node: NodeId,
     /// The node's stats since the stage began.
-    pub now: Figures,
+    pub now: RequestStats,
     /// The node's stats before the rollout.
-    pub before: Figures,
+    pub before: RequestStats,
     /// Whether the other nodes of the region confirm this node's stats.
     pub others: OtherNodes,
 }
@@ -138,14 +138,14 @@ impl RolloutTraffic {
         }
 
         // Record the stats of each rule that is being rolled out.
-        for figures in &summary.rollouts {
-            if reported.rules.len() >= RULES && !reported.rules.contains_key(&figures.rule) {
+        for stats in &summary.rollouts {
+            if reported.rules.len() >= RULES && !reported.rules.contains_key(&stats.rule) {
                 continue;
             }
 
-            let own = summary.rules.iter().find(|rule| rule.id == figures.rule);
+            let own = summary.rules.iter().find(|rule| rule.id == stats.rule);
             let refusals = own.and_then(|rule| rule.refusals.as_ref());
-            reported.add(node, figures, refusals.map_or(0, |refusals| refusals.unmatched()));
+            reported.add(node, stats, refusals.map_or(0, |refusals| refusals.unmatched()));
         }
     }
 
@@ -179,19 +179,19 @@ impl RolloutTraffic {
         // Add each node's stats to the group of the version that it uses.
         for (node, reported) in &self.nodes {
             let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
-            let Some(StageReport { figures, as_control, .. }) = stage else { continue };
-            let Some(region) = region(node, figures.uses_new) else { continue };
+            let Some(StageReport { stats, as_control, .. }) = stage else { continue };
+            let Some(region) = region(node, stats.uses_new) else { continue };
 
-            let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
-            nodes.push(figures.clone());
+            let group = if stats.uses_new { &mut groups.new } else { &mut groups.old };
+            nodes.push(stats.clone());
             previous_control.extend(as_control.as_deref());
-            group.add(&figures.now.figures, &figures.before.figures);
-            group.waiting += u64::from(figures.waiting);
+            group.add(&stats.now.stats, &stats.before.stats);
+            group.waiting += u64::from(stats.waiting);
 
-            if figures.uses_new {
-                new.push((node, region, figures));
-            } else if figures.now.figures.requests.answered >= FEW {
-                asked.push((figures.now.figures.requests.answered, node));
+            if stats.uses_new {
+                new.push((node, region, stats));
+            } else if stats.now.stats.requests.answered >= FEW {
+                asked.push((stats.now.stats.requests.answered, node));
             }
         }
 
@@ -209,7 +209,7 @@ impl RolloutTraffic {
         // Find the worst and the busiest node with the new version.
         if new.len() > 1 {
             groups.worst = worst(&new);
-            let answered = |one: &&Reporting<'_>| one.2.now.figures.requests.answered;
+            let answered = |one: &&Reporting<'_>| one.2.now.stats.requests.answered;
             let busiest = new.iter().max_by_key(answered);
             let busiest =
                 busiest.filter(|one| answered(one) > groups.new.now.requests.answered / 2);
@@ -221,40 +221,38 @@ impl RolloutTraffic {
 }
 
 impl NodeRollouts {
-    fn add(&mut self, node: &NodeId, new: &RolloutFigures, unmatched: u64) {
-        let RolloutFigures { now, before, .. } = *new;
+    fn add(&mut self, node: &NodeId, new: &RolloutStats, unmatched: u64) {
+        let RolloutStats { now, before, .. } = *new;
 
         // Find the node's request rate from before the rollout.
-        let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
-        let of_rule = before.figures.requests.answered as f64 / MAX_BASELINE_SECONDS;
+        let earlier = self.rules.get(&new.rule).filter(|stage| stage.stats.before == before);
+        let of_rule = before.stats.requests.answered as f64 / MAX_BASELINE_SECONDS;
         let rate_before = earlier.map_or(self.rate.max(of_rule), |stage| stage.rate_before);
 
         // Check whether the node has lost most of its clients in this stage.
         let same_stage = earlier.filter(|it| it.version == new.version);
-        let was_deserted = same_stage.is_some_and(|it| it.figures.is_deserted);
+        let was_deserted = same_stage.is_some_and(|it| it.stats.is_deserted);
         let is_deserted = was_deserted || self.rate < rate_before * DESERTED_SHARE;
 
-        let figures = NodeStats {
+        let stats = NodeStats {
             node: Some(node.clone()),
             uses_new: new.uses_new,
             now,
             before,
             waiting: new.waiting,
             is_deserted,
-            unmatched: unmatched + same_stage.map_or(0, |it| it.figures.unmatched),
+            unmatched: unmatched + same_stage.map_or(0, |it| it.stats.unmatched),
         };
 
         // Keep the previous stage's stats for comparison, if the node used the old version then.
         let as_control = match same_stage {
             Some(stage) => stage.as_control.clone(),
-            None => {
-                earlier.filter(|it| !it.figures.uses_new).map(|it| Box::new(it.figures.clone()))
-            }
+            None => earlier.filter(|it| !it.stats.uses_new).map(|it| Box::new(it.stats.clone())),
         };
 
         self.rules.insert(
             new.rule.clone(),
-            StageReport { at: self.at, version: new.version, rate_before, figures, as_control },
+            StageReport { at: self.at, version: new.version, rate_before, stats, as_control },
         );
     }
 }
@@ -265,13 +263,14 @@ type Reporting<'a> = (&'a NodeId, &'a str, &'a NodeStats);
 /// Finds the node whose share of bad responses has risen most, and whether the other nodes of its
 /// region confirm the rise.
 fn worst(new: &[Reporting<'_>]) -> Option<Box<SingleNode>> {
-    let wrong = |now: &Figures, before: &Figures| now.wrong_share() - before.wrong_share();
-    let of = |one: &Reporting<'_>| wrong(&one.2.now.figures, &one.2.before.figures);
+    let wrong =
+        |now: &RequestStats, before: &RequestStats| now.wrong_share() - before.wrong_share();
+    let of = |one: &Reporting<'_>| wrong(&one.2.now.stats, &one.2.before.stats);
     let found = new.iter().max_by(|one, other| of(one).total_cmp(&of(other)))?;
 
     let mut region = Group::default();
-    for (_, _, figures) in new.iter().filter(|one| one.1 == found.1 && one.0 != found.0) {
-        region.add(&figures.now.figures, &figures.before.figures);
+    for (_, _, stats) in new.iter().filter(|one| one.1 == found.1 && one.0 != found.0) {
+        region.add(&stats.now.stats, &stats.before.stats);
     }
 
     let others = if of(found) < OUTLIER_RISE || region.nodes < 2 {
@@ -287,21 +286,21 @@ fn worst(new: &[Reporting<'_>]) -> Option<Box<SingleNode>> {
 }
 
 impl SingleNode {
-    fn of((node, _, figures): &Reporting<'_>, others: OtherNodes) -> SingleNode {
-        let now = figures.now.figures;
-        let before = figures.before.figures;
+    fn of((node, _, stats): &Reporting<'_>, others: OtherNodes) -> SingleNode {
+        let now = stats.now.stats;
+        let before = stats.before.stats;
         SingleNode { node: (*node).clone(), now, before, others }
     }
 }
 
 impl Group {
     /// The part of `now` that comes from the same nodes as `before`.
-    pub(crate) fn comparable(&self) -> Figures {
+    pub(crate) fn comparable(&self) -> RequestStats {
         self.now.since(&self.without_baseline)
     }
 
     /// Adds the stats of one node.
-    fn add(&mut self, now: &Figures, before: &Figures) {
+    fn add(&mut self, now: &RequestStats, before: &RequestStats) {
         self.nodes += 1;
         self.now.add(now);
         self.before.add(before);

@@ -34,8 +34,8 @@ impl OutlineReader for PlainTextReader {
     }
 }
 
-fn adopt(commits: &mut Commits, handed_in: &[Override]) -> Adoption {
-    commits.adopt_overrides(handed_in, &PlainTextReader, NOW)
+fn adopt(commits: &mut Commits, submitted: &[Override]) -> Adoption {
+    commits.adopt_overrides(submitted, &PlainTextReader, NOW)
 }
 
 fn author(seed: u8) -> PrivateKey {
@@ -181,10 +181,11 @@ fn edit_that_loses_its_protection_is_always_a_conflict() {
         (live("old"), live("new password=a"), false),
     ] {
         let edits = [edit(2, &earlier), edit(3, &later)];
-        for hand_ins in [[0..1, 1..2], [1..2, 0..1], [0..2, 0..0]] {
+        for adoption_requests in [[0..1, 1..2], [1..2, 0..1], [0..2, 0..0]] {
             let mut commits = commits();
 
-            let filed = hand_ins.map(|some| adopt(&mut commits, &edits[some]).filed).concat();
+            let filed =
+                adoption_requests.map(|some| adopt(&mut commits, &edits[some]).filed).concat();
 
             let lost = filed.iter().find(|entry| entry.needs_decision());
             let lost = lost.map(|entry| (&entry.record.body, entry.node.as_ref()));
@@ -358,8 +359,8 @@ fn override_is_rejected_when_its_dependency_is_rejected() {
     let rule = Override { requires: vec![site.mark()], ..offered("admin", 1, 0, "private") };
     let altered = Override { body: live("other"), ..site.clone() };
     let mut commits = commits();
-    let handed_in = [rule.clone(), altered, offered("blog", 1, 0, "x")];
-    assert_eq!(outcomes(&adopt(&mut commits, &handed_in)), [Refused, Refused, Adopted]);
+    let submitted = [rule.clone(), altered, offered("blog", 1, 0, "x")];
+    assert_eq!(outcomes(&adopt(&mut commits, &submitted)), [Refused, Refused, Adopted]);
     assert_eq!(outcomes(&adopt(&mut commits, std::slice::from_ref(&rule))), [Refused]);
     let site = Override { requires: vec![rule.mark()], ..site };
     assert_eq!(outcomes(&adopt(&mut commits, &[rule, site])), [Adopted, Adopted]);

@@ -20,7 +20,7 @@ fn summary(answered: u64, failed: u64, state: TargetCondition) -> TrafficSummary
     latencies.add(Latencies::bucket(Duration::from_millis(10)), answered - failed);
     let requests = Requests { answered, failed };
     let attempts = Attempts { succeeded: answered - failed, failed, ..Attempts::default() };
-    let targets = vec![TargetTraffic { place: 1, attempts, latencies, state }];
+    let targets = vec![TargetTraffic { number: 1, attempts, latencies, state }];
     let rule = RuleId::parse("shop").unwrap();
     let version = Version::new(3);
     let rules =
@@ -63,8 +63,8 @@ fn traffic_is_summed_by_region_over_sliding_window() {
     let shop = &sums.rules[&RuleId::parse("shop").unwrap()];
     assert_eq!((shop.requests.answered, shop.failed_with), (400, 502));
     assert_eq!(traffic.recent_flows(&RuleId::parse("shop").unwrap(), at(130)).len(), 2);
-    let troubled = traffic.nodes(at(130)).filter(|(_, node)| !node.troubled.is_empty());
-    assert_eq!(troubled.map(|(node, _)| node.as_str()).collect::<Vec<_>>(), ["iad1"]);
+    let unused_targets = traffic.nodes(at(130)).filter(|(_, node)| !node.unused_targets.is_empty());
+    assert_eq!(unused_targets.map(|(node, _)| node.as_str()).collect::<Vec<_>>(), ["iad1"]);
 
     assert_eq!(Overview::of_rules(&traffic, &Rules::new(), at(145)).requests.answered, 0);
     assert_eq!(traffic.nodes(at(145)).count(), 0, "they are silent");

@@ -7,7 +7,7 @@ use tradewind_model::ledger::record::Body;
 
 use super::*;
 use crate::commits::fence::Fence;
-use crate::commits::recovery::Offer;
+use crate::commits::recovery::OfferedLedger;
 use crate::commits::sequencer::tests::{NOW, commits, id, key, put, write};
 use crate::commits::write::{Intent, Write};
 
@@ -86,7 +86,7 @@ fn replicated_merge_lifts_fence_on_peer_orchestrators() {
 
     let before = writer.clone();
     let ledger: Ledger = ahead.ledger().clone();
-    let filed = writer.merge(&Offer { from: Some(node), ledger }, &key(), NOW).unwrap();
+    let filed = writer.merge(&OfferedLedger { from: Some(node), ledger }, &key(), NOW).unwrap();
     writer.seal(&key());
     let known = Some(writer.known().clone());
     let entry = LogEntry { filed, known, ..LogEntry::between(&before, &writer) };

@@ -149,7 +149,7 @@ impl TwoNodeFleet {
         second: u64,
     ) {
         let b = NodeId::parse("b").unwrap();
-        let sighting = IndirectReport {
+        let report = IndirectReport {
             summaries: Vec::new(),
             has_alarm: false,
             node: self.a.clone(),
@@ -157,7 +157,7 @@ impl TwoNodeFleet {
             position: at(revision),
             rejected,
         };
-        self.followers.indirect_reports(&b, vec![sighting], at(head), s(second));
+        self.followers.indirect_reports(&b, vec![report], at(head), s(second));
     }
 
     /// The kinds of the problems of `a`.
@@ -234,8 +234,8 @@ fn node_alarm_is_forwarded_by_neighbours() {
     fleet.sight(1, Some(Vec::new()), 1, 20);
     let fed = fleet.followers.get(&fleet.a).unwrap().fed(s(20)).unwrap().clone();
     let stream = fleet.followers.get(&fed.by).unwrap().stream.unwrap();
-    let sightings = vec![IndirectReport { has_alarm: true, ..fed.sighting }];
-    let carrying = Report { indirect_reports: sightings, ..report(1) };
+    let reports = vec![IndirectReport { has_alarm: true, ..fed.indirect_report }];
+    let carrying = Report { indirect_reports: reports, ..report(1) };
     fleet.followers.report(&fed.by, stream, carrying, at(1), s(21));
     assert_eq!(fleet.problems(1, 21), [FED, "alarm"]);
 }

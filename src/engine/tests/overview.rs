@@ -33,11 +33,11 @@ fn shop(weights: &[u32]) -> Rules {
     Rules::from([(RuleId::parse("shop").unwrap(), (Version::new(7).unwrap(), Arc::new(rule)))])
 }
 
-/// A second of ten requests, all to the target at `place`.
-fn second(place: u32, failed: u64, state: TargetCondition) -> TrafficSummary {
+/// A second of ten requests, all to the target at `number`.
+fn second(number: u32, failed: u64, state: TargetCondition) -> TrafficSummary {
     let attempts = Attempts { succeeded: 10 - failed, unconnected: failed, ..Attempts::default() };
     let requests = Requests { answered: 10, failed };
-    let targets = vec![TargetTraffic { place, attempts, latencies: Latencies::default(), state }];
+    let targets = vec![TargetTraffic { number, attempts, latencies: Latencies::default(), state }];
     let (rule, version) = (RuleId::parse("shop").unwrap(), Version::new(7));
     let failed_with = if failed > 0 { 502 } else { 0 };
     let rules = vec![rule_traffic(rule, RuleTraffic { version, requests, failed_with, targets })];
@@ -200,7 +200,7 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
     };
 
     let on_standby = "shop: requests are sent to standby target http://10.1.0.10:8081 (priority 1)";
-    for (from, used, place, failed, expected) in [
+    for (from, used, number, failed, expected) in [
         ("fra", "any", 0, 0, None),
         ("fra", "any", 1, 0, Some(on_standby)),
         ("fra", "ams", 1, 0, None),
@@ -211,7 +211,7 @@ fn warns_when_standby_is_used_or_region_lacks_targets() {
             traffic.add_summary(
                 &node,
                 "fra",
-                &second(place, failed, TargetCondition::Used),
+                &second(number, failed, TargetCondition::Used),
                 at(now),
             );
         }
@@ -231,7 +231,7 @@ fn failing_target_is_listed_before_failed_health_check() {
         let mut summary = second(failing, 10, TargetCondition::Ejected);
         let state = TargetCondition::Down;
         first_traffic(&mut summary).targets.push(TargetTraffic {
-            place: unchecked,
+            number: unchecked,
             attempts: Default::default(),
             latencies: Default::default(),
             state,

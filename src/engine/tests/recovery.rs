@@ -24,8 +24,8 @@ fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
 }
 
-fn offer(commits: &Commits) -> Offer {
-    Offer { from: Some(node("n1")), ledger: commits.ledger().clone() }
+fn offer(commits: &Commits) -> OfferedLedger {
+    OfferedLedger { from: Some(node("n1")), ledger: commits.ledger().clone() }
 }
 
 fn merge_into(commits: &mut Commits, other: &Commits) -> Vec<RuleHistoryEntry> {
@@ -52,7 +52,8 @@ fn lost_store_is_recovered_from_node() {
     assert!(lost.saw(&node("n1"), fleet.ledger().signed()));
     assert_eq!(lost.fence(), Some(&Fence::LostStore));
 
-    let recovered = lost.recover(vec![offer(&fleet)], Consent::default(), &key(), NOW).unwrap();
+    let recovered =
+        lost.recover(vec![offer(&fleet)], AcceptedLosses::default(), &key(), NOW).unwrap();
 
     assert_eq!(recovered.archived().count(), 0);
     assert_eq!(recovered.branch, fleet.ledger().position());
@@ -104,7 +105,7 @@ fn recovery_from_stale_node_is_repaired_by_later_merge() {
     let stale = history(&["1"]);
     let fleet = continued(stale.clone(), &["2", "3"]);
     let mut lost = lost_store();
-    lost.recover(vec![offer(&stale)], Consent::default(), &key(), NOW).unwrap();
+    lost.recover(vec![offer(&stale)], AcceptedLosses::default(), &key(), NOW).unwrap();
     lost.decide(&write(vec![put("b", "1")]), NOW).unwrap();
     lost.seal(&key());
     // It lies beyond the point where the new epoch left the old one.
@@ -121,20 +122,20 @@ fn recovery_with_data_loss_requires_confirmation() {
     let fleet = history(&["1", "2", "3"]);
     let stale = history(&["1", "2"]);
     let mut lost = lost_store();
-    let consent = Consent::default();
+    let consent = AcceptedLosses::default();
 
     let refused = lost.recover(Vec::new(), consent, &key(), NOW).unwrap_err();
     assert_eq!(refused, RecoverError::NothingFound);
 
     lost.saw(&node("n1"), fleet.ledger().signed());
     for new_fleet in [false, true] {
-        let consent = Consent { new_fleet, ..consent };
+        let consent = AcceptedLosses { new_fleet, ..consent };
         let refused = lost.recover(vec![offer(&stale)], consent, &key(), NOW).unwrap_err();
         assert!(matches!(refused, RecoverError::Less { .. }), "{refused}");
         assert!(lost.fence().is_some() && lost.ledger().head().revision.0 == 0);
     }
 
-    let consent = Consent { loss: true, ..consent };
+    let consent = AcceptedLosses { loss: true, ..consent };
     let recovered = lost.recover(vec![offer(&stale)], consent, &key(), NOW).unwrap();
     assert_eq!(recovered.lacking, [(node("n1"), fleet.ledger().position())]);
     assert!(lost.fence().is_none());
@@ -148,7 +149,7 @@ fn recovery_with_data_loss_requires_confirmation() {
 #[test]
 fn recovery_starts_new_fleet_when_confirmed() {
     let mut lost = lost_store();
-    let consent = Consent { new_fleet: true, loss: false };
+    let consent = AcceptedLosses { new_fleet: true, loss: false };
     let own = lost.ledger().position();
     assert_eq!(lost.recover(Vec::new(), consent, &key(), NOW).unwrap().branch, own);
     assert!(lost.fence().is_none() && lost.ledger().position() == own);
@@ -158,7 +159,7 @@ fn recovery_starts_new_fleet_when_confirmed() {
 fn recovery_of_healthy_orchestrator_is_noop() {
     let mut well = history(&["1"]);
     let before = *well.ledger().signed();
-    let recovered = well.recover(Vec::new(), Consent::default(), &key(), NOW).unwrap();
+    let recovered = well.recover(Vec::new(), AcceptedLosses::default(), &key(), NOW).unwrap();
     assert_eq!((recovered.branch, recovered.filed.len()), (before.position(), 0));
     assert_eq!(*well.ledger().signed(), before);
 }
@@ -187,7 +188,7 @@ fn split_brain_orchestrators_do_not_merge_forever() {
     let fence = Fence::Twin { node: Some(node("n1")), position };
     assert_eq!(one.fence(), Some(&fence));
     // After one is stopped, the other continues with the writes of both.
-    let recovered = one.recover(vec![offer(&other)], Consent::default(), &key(), NOW);
+    let recovered = one.recover(vec![offer(&other)], AcceptedLosses::default(), &key(), NOW);
     assert!(recovered.is_ok() && one.fence().is_none());
     assert!(one.ledger().position() > position);
 }
@@ -200,16 +201,16 @@ fn ledger_signed_by_old_key_is_archived_not_merged() {
     old.decide(&write(vec![put("a", "old"), put("b", "old")]), NOW).unwrap();
     old.seal(&key);
     let named = named_ledger(&old.ledger().replacement()).unwrap();
-    let offers = vec![Offer { from: Some(node("n1")), ledger: named }];
+    let offers = vec![OfferedLedger { from: Some(node("n1")), ledger: named }];
 
     let mut lost = lost_store();
     let own = crate::commits::sequencer::tests::key();
-    let refused = lost.recover(offers.clone(), Consent::default(), &own, NOW);
+    let refused = lost.recover(offers.clone(), AcceptedLosses::default(), &own, NOW);
     assert_eq!(refused.unwrap_err(), RecoverError::NothingFound);
 
     let mut well = history(&["1"]);
     let before = *well.ledger().signed();
-    let recovered = well.recover(offers, Consent::default(), &own, NOW).unwrap();
+    let recovered = well.recover(offers, AcceptedLosses::default(), &own, NOW).unwrap();
     assert_eq!(archived(&recovered.filed), [live("old"), live("old")]);
     assert_eq!(*well.ledger().signed(), before);
 }

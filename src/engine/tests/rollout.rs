@@ -16,8 +16,8 @@ use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
 use tradewind_model::reports::responses::Responses;
-use tradewind_model::reports::summary::{RolloutFigures, RuleSummary, TrafficSummary};
-use tradewind_model::reports::traffic::{Figures, Requests};
+use tradewind_model::reports::summary::{RolloutStats, RuleSummary, TrafficSummary};
+use tradewind_model::reports::traffic::{RequestStats, Requests};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_test_support::sized;
 
@@ -44,7 +44,7 @@ struct RolloutSimulation {
     rollout: Rollout,
     version: Version,
     since: Moment,
-    figures: Vec<(Figures, Figures)>,
+    stats: Vec<(RequestStats, RequestStats)>,
     /// Requests a second at each node.
     rate: f64,
     old: Quality,
@@ -54,7 +54,7 @@ struct RolloutSimulation {
     /// Nor does any other rule match those requests.
     is_unmatched: bool,
     /// This node reports wrong stats of the new version, these.
-    liar: Option<(usize, Figures)>,
+    liar: Option<(usize, RequestStats)>,
     traffic: RolloutTraffic,
 }
 
@@ -88,7 +88,7 @@ impl RolloutSimulation {
             rollout: rollout(),
             version: Version::FIRST,
             since: Moment::START + Duration::from_secs(100),
-            figures: vec![Default::default(); nodes],
+            stats: vec![Default::default(); nodes],
             rate,
             old: GOOD,
             new,
@@ -105,27 +105,27 @@ impl RolloutSimulation {
     fn begin_with(&mut self, quality: Quality) {
         for node in 0..self.members.len() {
             let before = self.requests(node, self.rate * 90.0, quality);
-            self.figures[node].1 = before;
+            self.stats[node].1 = before;
         }
     }
 
-    fn requests(&mut self, node: usize, count: f64, quality: Quality) -> Figures {
-        let mut figures = Figures::default();
+    fn requests(&mut self, node: usize, count: f64, quality: Quality) -> RequestStats {
+        let mut stats = RequestStats::default();
         for _ in 0..count as u64 + u64::from(self.rng.random_bool(count.fract())) {
             let fails = self.rng.random_bool(quality.failed);
-            figures.requests.answered += 1;
-            figures.requests.failed += u64::from(fails);
+            stats.requests.answered += 1;
+            stats.requests.failed += u64::from(fails);
             let (status, bytes) = if fails { (502, Some(30)) } else { quality.usual };
             let response_class = Responses::place(status, bytes.unwrap_or(0), bytes.is_some());
-            figures.responses.add(response_class, 1);
+            stats.responses.add(response_class, 1);
             // Other regions are farther from the targets; a tenth takes much longer.
             let distance = 1.0 + (node % 3) as f64 * 4.0;
             let spread = 0.7 + 0.6 * self.rng.random::<f64>();
             let tail = if self.rng.random_bool(0.1) { 4.0 } else { 1.0 };
             let took = Duration::from_secs_f64(quality.millis * distance * spread * tail / 1e3);
-            figures.latencies.add(Latencies::bucket(took), 1);
+            stats.latencies.add(Latencies::bucket(took), 1);
         }
-        figures
+        stats
     }
 
     fn uses_new(&self, node: usize) -> bool {
@@ -141,8 +141,8 @@ impl RolloutSimulation {
             let quality = if uses_new { self.new } else { self.old };
             let rate = if uses_new && self.misses { 0.0 } else { self.rate };
             let more = self.requests(node, rate, quality);
-            self.figures[node].0.add(&more);
-            let (mut now, before) = self.figures[node];
+            self.stats[node].0.add(&more);
+            let (mut now, before) = self.stats[node];
             if let Some((_, wrong)) = self.liar.filter(|(liar, _)| uses_new && *liar == node) {
                 now = wrong;
             }
@@ -158,10 +158,10 @@ impl RolloutSimulation {
             }
             let entry = RuleSummary { refusals: Some(refused), ..RuleSummary::new(rule.clone()) };
             let [now, before] =
-                [now, before].map(|figures| ObservedTraffic { figures, ..Default::default() });
-            let figures = RolloutFigures { rule, version, uses_new, now, before, waiting: 0 };
+                [now, before].map(|stats| ObservedTraffic { stats, ..Default::default() });
+            let stats = RolloutStats { rule, version, uses_new, now, before, waiting: 0 };
             let summary = TrafficSummary {
-                rollouts: vec![figures],
+                rollouts: vec![stats],
                 rules: vec![entry],
                 refusals: Some(RefusalSummary::default()),
                 total: Requests { answered: 1_000, failed: 0 },
@@ -208,7 +208,7 @@ impl RolloutSimulation {
                     (self.rollout.begun, self.rollout.scope) = (step.begun, step.scope);
                     self.version = self.version.next().unwrap();
                     self.since = self.now;
-                    self.figures.iter_mut().for_each(|(now, _)| *now = Figures::default());
+                    self.stats.iter_mut().for_each(|(now, _)| *now = RequestStats::default());
                 }
                 Decision::Wait(_) | Decision::Unclear(_) => self.second(),
             }
@@ -312,9 +312,9 @@ fn rollout_adds_node_when_canary_gets_no_traffic() {
 
 #[test]
 fn single_node_with_wrong_stats_cannot_decide_rollout() {
-    let of = |answered, failed| Figures {
+    let of = |answered, failed| RequestStats {
         requests: Requests { answered, failed },
-        ..Figures::default()
+        ..RequestStats::default()
     };
 
     for seed in 0..20 {
@@ -342,7 +342,7 @@ fn version_failing_in_one_region_is_rolled_back() {
     (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
     sim.members[4].region = "gru".to_owned();
     let nothing_works = Requests { answered: 9, failed: 9 };
-    sim.liar = Some((4, Figures { requests: nothing_works, ..Figures::default() }));
+    sim.liar = Some((4, RequestStats { requests: nothing_works, ..RequestStats::default() }));
     (0..60).for_each(|_| sim.second());
     let Decision::Revert(why) = sim.decide() else { panic!() };
     assert!(why.starts_with("shop: 100.0 % of 9 requests failed at n4; "), "{why}");
@@ -390,7 +390,7 @@ fn traffic_growth_on_other_nodes_does_not_revert_rollout() {
         let mut sim = RolloutSimulation::new(7, 12, rate, GOOD);
         sim.misses = misses;
         for node in 1..12 {
-            sim.figures[node].1 = sim.requests(node, 1.0, GOOD);
+            sim.stats[node].1 = sim.requests(node, 1.0, GOOD);
         }
         sim.rollout.stages = vec![Stage::Node, Stage::Region("fra".to_owned())];
         sim.rollout.begun = 1;
@@ -409,7 +409,7 @@ fn rollout_detects_missing_traffic_with_short_baseline() {
     let mut sim = RolloutSimulation::new(7, 12, 50.0, GOOD);
     sim.misses = true;
     for node in 0..12 {
-        sim.figures[node].1 = sim.requests(node, 150.0, GOOD);
+        sim.stats[node].1 = sim.requests(node, 150.0, GOOD);
     }
     let why = "shop: received 0 requests, but expected about 250";
     assert_eq!(sim.run(), (1, Some(why.to_owned())));
@@ -421,7 +421,7 @@ fn rollout_verdict_is_unaffected_by_new_nodes() {
     let run = |with_baseline: usize, new: Quality, misses: bool| {
         let mut sim = RolloutSimulation::new(7, 24, 50.0, new);
         sim.misses = misses;
-        sim.figures[with_baseline..].fill(Default::default());
+        sim.stats[with_baseline..].fill(Default::default());
         sim.rollout.begun = 1;
         sim.rollout.scope.nodes.push(member(0).node);
         sim.run().1

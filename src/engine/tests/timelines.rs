@@ -17,7 +17,7 @@ fn summary(rules: impl IntoIterator<Item = (RuleId, u64)>) -> TrafficSummary {
         latencies.add(Latencies::bucket(Duration::from_millis(10)), 100 - failed);
         let state = if failed == 100 { TargetCondition::Down } else { TargetCondition::Used };
         let targets =
-            vec![TargetTraffic { place: 0, attempts: Attempts::default(), latencies, state }];
+            vec![TargetTraffic { number: 0, attempts: Attempts::default(), latencies, state }];
         let requests = Requests { answered: 100, failed };
         summary.total.add(requests);
         summary

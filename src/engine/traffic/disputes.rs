@@ -11,7 +11,7 @@ use tradewind_model::rule::{Rule, Target, ports};
 
 use super::fleet_traffic::FleetTraffic;
 use super::node_row::{NodeRow, NodeTraffic};
-use super::rule_target::TargetPlace;
+use super::rule_target::RuleTargetKey;
 
 /// How far out of order the reports of different nodes may arrive.
 const REPORT_SKEW: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ pub(super) struct Disputes<'a> {
 impl<'a> Disputes<'a> {
     pub(super) fn new(traffic: &'a FleetTraffic, now: Moment) -> Disputes<'a> {
         let is_cut_off = |node: &NodeTraffic| {
-            node.troubled.iter().any(|(key, (_, since))| {
+            node.unused_targets.iter().any(|(key, (_, since))| {
                 traffic.rule_target(key).and_then(|it| it.last_answer) > Some(*since + REPORT_SKEW)
             })
         };
@@ -44,7 +44,7 @@ impl<'a> Disputes<'a> {
     /// target.
     pub(super) fn distrusts_reporters(
         &self,
-        key: &TargetPlace,
+        key: &RuleTargetKey,
         target: &Target,
         since: Moment,
     ) -> bool {

@@ -24,7 +24,7 @@ use super::node_clients::FleetClients;
 use super::node_row::{NodeRow, NodeTraffic};
 use super::replicas::ReplicaRows;
 use super::rule_row::RuleRow;
-use super::rule_target::{Refused, RuleTarget, TargetPlace};
+use super::rule_target::{Refused, RuleTarget, RuleTargetKey};
 use super::rule_watch::RuleWatch;
 use super::table::TrafficTable;
 use super::target_row::TargetRow;
@@ -135,17 +135,17 @@ impl FleetTraffic {
 
     /// Resets the baseline of a node's request rate, so that the slow return of traffic after a
     /// drain does not look like lost clients.
-    pub fn forget_visitors(&mut self, node: &NodeId) {
+    pub fn reset_request_rate(&mut self, node: &NodeId) {
         if let Some(row) = self.nodes.get_mut(node) {
-            row.watch.visitors = Detector::new(Norm::Steady);
+            row.watch.request_rate = Detector::new(Norm::Steady);
         }
     }
 
     /// Resets the baselines of all request rates, so that dropped summaries do not look like lost
     /// clients.
-    pub fn forget_usual_visitors(&mut self) {
+    pub fn reset_request_rates(&mut self) {
         for row in self.nodes.rows_mut() {
-            row.watch.visitors = Detector::new(Norm::Steady);
+            row.watch.request_rate = Detector::new(Norm::Steady);
         }
         for watch in self.rules.rows_mut().filter_map(|row| row.watch.as_mut()) {
             watch.traffic_drop = Detector::new(Norm::Steady);
@@ -235,8 +235,8 @@ impl FleetTraffic {
         self.watch(rule).into_iter().flat_map(move |it| it.locator.locations(second(now)))
     }
 
-    pub(crate) fn rule_target(&self, key: &TargetPlace) -> Option<&RuleTarget> {
-        self.rules.get(&key.rule)?.target(key.version, key.place)
+    pub(crate) fn rule_target(&self, key: &RuleTargetKey) -> Option<&RuleTarget> {
+        self.rules.get(&key.rule)?.target(key.version, key.number)
     }
 
     /// The requests of a rule that got stale responses, if that hides a hang of its targets.
@@ -249,7 +249,7 @@ impl FleetTraffic {
     }
 
     /// The targets that have recently answered no node, despite requests or health checks.
-    pub fn refused(&self, now: Moment) -> impl Iterator<Item = (&TargetPlace, Refused)> {
+    pub fn refused(&self, now: Moment) -> impl Iterator<Item = (&RuleTargetKey, Refused)> {
         self.rule_targets().filter_map(move |target| Some((&target.key, target.refused(now)?)))
     }
 

@@ -13,7 +13,7 @@ use tradewind_model::reports::traffic::{RefusedClient, Requests, TargetCondition
 
 use super::arrival::ReceivedSummary;
 use super::node_watch::NodeWatch;
-use super::rule_target::TargetPlace;
+use super::rule_target::RuleTargetKey;
 use super::window::WINDOW;
 
 /// A node without summaries is forgotten after this time.
@@ -39,7 +39,7 @@ pub struct NodeTraffic {
     /// The 99th percentile of the time to the response head, in milliseconds.
     pub p99_ms: Option<f64>,
     /// The targets that the node does not use, and since when.
-    pub troubled: BTreeMap<TargetPlace, (TargetCondition, Moment)>,
+    pub unused_targets: BTreeMap<RuleTargetKey, (TargetCondition, Moment)>,
     /// The shortest round trip to each other region.
     pub distances: Vec<(String, Duration)>,
     /// The node's certificates that have expired or should have been renewed.
@@ -81,13 +81,14 @@ impl NodeRow {
 impl NodeTraffic {
     fn of(arrival: &ReceivedSummary<'_>, before: Option<&NodeTraffic>) -> NodeTraffic {
         let ReceivedSummary { region_name: region, summary, now, .. } = *arrival;
-        let mut troubled = BTreeMap::new();
+        let mut unused_targets = BTreeMap::new();
         for (id, rule) in summary.traffic() {
             let targets = rule.targets.iter();
             for target in targets.filter(|target| target.state > TargetCondition::Failing) {
-                let target_key = TargetPlace::of(id, rule, target);
-                let since = before.and_then(|node| node.troubled.get(&target_key));
-                troubled.insert(target_key, (target.state, since.map_or(now, |(_, since)| *since)));
+                let target_key = RuleTargetKey::of(id, rule, target);
+                let since = before.and_then(|node| node.unused_targets.get(&target_key));
+                unused_targets
+                    .insert(target_key, (target.state, since.map_or(now, |(_, since)| *since)));
             }
         }
 
@@ -97,7 +98,7 @@ impl NodeTraffic {
             window: summary.window,
             requests: summary.total,
             p99_ms: summary.latencies.quantile(0.99),
-            troubled,
+            unused_targets,
             distances: summary.distances.clone(),
             expiring: summary.expiring.clone(),
             refused: summary.refused.clone(),

@@ -18,7 +18,7 @@ use crate::detector::{Detector, Norm};
 #[derive(Clone, Debug)]
 pub(crate) struct NodeWatch {
     /// Detects a drop in the requests that the node's rules accept.
-    pub(crate) visitors: Detector,
+    pub(crate) request_rate: Detector,
     pub(crate) shed: Detector,
     /// Watches requests that are malformed, or are for hosts that no rule has had.
     pub(crate) unrouted: Detector,
@@ -55,7 +55,7 @@ pub(crate) struct NodeWatch {
 impl NodeWatch {
     pub(super) fn new() -> NodeWatch {
         NodeWatch {
-            visitors: Detector::new(Norm::Steady),
+            request_rate: Detector::new(Norm::Steady),
             shed: Detector::new(Norm::Rare),
             refused_connections: Detector::new(Norm::Rare),
             unrouted: Detector::default(),
@@ -153,9 +153,9 @@ impl NodeWatch {
     fn count_clients(&mut self, requests: u64, window: Duration, second: u64) {
         if !self.is_reporting(window, second) {
             // The baseline restarts, so that lost summaries do not look like lost clients.
-            self.visitors = Detector::new(Norm::Steady);
+            self.request_rate = Detector::new(Norm::Steady);
         }
-        self.visitors.count(second, requests, 0);
+        self.request_rate.count(second, requests, 0);
     }
 
     fn count_connections(&mut self, connections: &Connections, second: u64) {

@@ -20,7 +20,7 @@ use super::fleet_traffic::FleetTraffic;
 use super::flows::{FlowCounts, Flows};
 use super::medians::{is_slow, of_most_rules};
 use super::rule_row::RuleSums;
-use super::rule_target::{EVIDENCE_TTL, RuleTarget, TargetPlace};
+use super::rule_target::{EVIDENCE_TTL, RuleTarget, RuleTargetKey};
 use super::suspects::suspects;
 use super::window::recent_seconds;
 use crate::refusals::stats::RefusalSums;
@@ -185,7 +185,7 @@ impl Overview {
             overview.add_targets(rule.targets());
             let flows = traffic.rules.get(id).into_iter().flat_map(|row| row.flows(now));
             for (key, flow) in flows.filter(|(key, _)| key.version == Some(*version)) {
-                let Some(Target { address, .. }) = rule.target_at(key.place) else { continue };
+                let Some(Target { address, .. }) = rule.target_at(key.number) else { continue };
                 *overview.shares.entry((id.clone(), address.clone())).or_default() +=
                     flow.attempts.total();
                 overview.add_flow(traffic.regions.name(key.region), address, flow);
@@ -312,7 +312,7 @@ impl Overview {
             // Mark the target as unreachable if nothing contradicts that.
             if is_sure
                 && !self.is_answering(address)
-                && !rule.target_at(target_key.place).is_some_and(is_disputed)
+                && !rule.target_at(target_key.number).is_some_and(is_disputed)
             {
                 self.worsen(address, TargetState::Unreachable { how }, Some(refused.since));
             }
@@ -356,7 +356,7 @@ pub(crate) fn avoiding_nodes<'r, 't>(
 ) -> BTreeMap<&'r TargetAddress, (BTreeSet<&'t NodeId>, Moment)> {
     let mut by: BTreeMap<&TargetAddress, (BTreeSet<&NodeId>, Moment)> = BTreeMap::new();
     for (node, heard) in traffic.nodes(now) {
-        for (target_key, (_, since)) in &heard.troubled {
+        for (target_key, (_, since)) in &heard.unused_targets {
             let Some(address) = resolve_target(rules, target_key) else { continue };
             let (nodes, first) = by.entry(address).or_insert((BTreeSet::new(), *since));
             nodes.insert(node);
@@ -367,12 +367,12 @@ pub(crate) fn avoiding_nodes<'r, 't>(
 }
 
 /// For each target, the rules that get no responses from it, or for which a node does not use it.
-pub fn troubled_rules<'a>(
+pub fn failing_rules_by_target<'a>(
     traffic: &FleetTraffic,
     rules: &'a Rules,
     now: Moment,
 ) -> BTreeMap<&'a TargetAddress, BTreeSet<RuleId>> {
-    let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
+    let unused = traffic.nodes(now).flat_map(|(_, node)| node.unused_targets.keys());
     let mut all: BTreeMap<_, BTreeSet<RuleId>> = BTreeMap::new();
     for target_key in unused.chain(traffic.refused(now).map(|(target_key, _)| target_key)) {
         if let Some(address) = resolve_target(rules, target_key) {
@@ -401,13 +401,13 @@ pub(crate) fn recoveries<'a>(
 }
 
 /// Resolves a target index from a node's summary to the target's address.
-fn resolve_target<'a>(rules: &'a Rules, target_key: &TargetPlace) -> Option<&'a TargetAddress> {
+fn resolve_target<'a>(rules: &'a Rules, target_key: &RuleTargetKey) -> Option<&'a TargetAddress> {
     let (version, rule) = rules.get(&target_key.rule)?;
     // The same index may refer to a different target in another version.
     if target_key.version != Some(*version) {
         return None;
     }
-    rule.target_at(target_key.place).map(|target| &target.address)
+    rule.target_at(target_key.number).map(|target| &target.address)
 }
 
 /// The number of failed attempts after which a target is unreachable even without an ejection.

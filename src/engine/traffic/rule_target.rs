@@ -24,13 +24,13 @@ const REJECTION_SECONDS: u64 = 90;
 
 /// One target of one version of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TargetPlace {
+pub struct RuleTargetKey {
     /// The id of the rule.
     pub rule: RuleId,
     /// The version of the rule. `None` for an overlay without a rule.
     pub version: Option<Version>,
     /// The index among the rule's targets.
-    pub place: u32,
+    pub number: u32,
 }
 
 /// A target that answers no request.
@@ -46,7 +46,7 @@ pub struct Refused {
 
 #[derive(Clone, Debug)]
 pub(crate) struct RuleTarget {
-    pub(crate) key: TargetPlace,
+    pub(crate) key: RuleTargetKey,
     pub(crate) medians: Medians,
     /// Watches the target's 4xx responses.
     pub(crate) rejections: Option<Detector>,
@@ -69,14 +69,14 @@ struct TargetFailures {
     reporters: BTreeSet<NodeId>,
 }
 
-impl TargetPlace {
-    pub(super) fn of(id: &RuleId, rule: &RuleTraffic, target: &TargetTraffic) -> TargetPlace {
-        TargetPlace { rule: id.clone(), version: rule.version, place: target.place }
+impl RuleTargetKey {
+    pub(super) fn of(id: &RuleId, rule: &RuleTraffic, target: &TargetTraffic) -> RuleTargetKey {
+        RuleTargetKey { rule: id.clone(), version: rule.version, number: target.number }
     }
 }
 
 impl RuleTarget {
-    pub(super) fn new(key: TargetPlace, now: Moment) -> RuleTarget {
+    pub(super) fn new(key: RuleTargetKey, now: Moment) -> RuleTarget {
         RuleTarget {
             key,
             medians: Medians::default(),

@@ -14,7 +14,7 @@ use tradewind_model::reports::traffic::{Attempts, Requests};
 use super::cache_stats::CacheSums;
 use super::cookie_stats::CookieSums;
 use super::fleet_traffic::{FleetTraffic, STEPS_PER_HOUR};
-use super::rule_target::TargetPlace;
+use super::rule_target::RuleTargetKey;
 use super::timelines::{Interval, TimelineSubject};
 use super::totals::{FleetStep, RegionSecond, Step, StepDetails};
 use super::window::{recent_seconds, step};
@@ -62,10 +62,11 @@ impl FleetTraffic {
         &self,
         rule: &RuleId,
         now: Moment,
-    ) -> BTreeMap<(String, TargetPlace), (Attempts, Latencies)> {
+    ) -> BTreeMap<(String, RuleTargetKey), (Attempts, Latencies)> {
         let mut sums = BTreeMap::new();
         for (key, flow) in self.rules.get(rule).into_iter().flat_map(|row| row.flows(now)) {
-            let target = TargetPlace { rule: rule.clone(), version: key.version, place: key.place };
+            let target =
+                RuleTargetKey { rule: rule.clone(), version: key.version, number: key.number };
             flow.add_to(
                 sums.entry((self.regions.name(key.region).to_owned(), target)).or_default(),
             );
@@ -171,7 +172,7 @@ impl FleetTraffic {
     /// Returns the completed steps of the last hour, oldest first. A step lasts for `STEP`, and is
     /// `None` if no summary arrived during it.
     pub fn hour(&self, now: Moment) -> Vec<Option<&Step>> {
-        self.steps_of_hour(now).map(|step| Some(&step?.figures)).collect()
+        self.steps_of_hour(now).map(|step| Some(&step?.stats)).collect()
     }
 
     /// The refusals and status classes in each step of `hour`.

@@ -16,7 +16,7 @@ use crate::detector::MIN_BASELINE;
 /// The rules with any sign of a problem, and those that share a target with them.
 pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Rules {
     // Collect the rules with unused, failing or slow targets, or with unanswered requests.
-    let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
+    let unused = traffic.nodes(now).flat_map(|(_, node)| node.unused_targets.keys());
     let slow = traffic
         .rule_targets()
         .filter(|target| target.medians.iter().any(|(_, it)| is_slow(it.last_ms, it.usual_ms)));
@@ -46,7 +46,7 @@ pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Ru
                 && traffic
                     .rules
                     .get(id)
-                    .is_some_and(|row| row.targets.iter().any(|it| is_standby(it.key.place)))
+                    .is_some_and(|row| row.targets.iter().any(|it| is_standby(it.key.number)))
     };
 
     // Add the rules that share a target with a suspect.

@@ -6,7 +6,7 @@ use tradewind_model::reports::cache_traffic::CacheRequests;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::summary::TrafficSummary;
-use tradewind_model::reports::traffic::{Figures, Requests};
+use tradewind_model::reports::traffic::{RequestStats, Requests};
 
 use super::arrival::{ReceivedSummary, RegionIndex};
 use crate::refusals::stats::{RefusalStep, RefusedShare};
@@ -34,13 +34,13 @@ pub(super) struct RegionSecond {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct FleetStep {
-    pub(super) figures: Step,
+    pub(super) stats: Step,
     pub(super) details: StepDetails,
     pub(super) refusals: Option<RefusalStep>,
 }
 
 /// The stats of all requests in one ten-second step.
-pub type Step = Figures;
+pub type Step = RequestStats;
 
 /// The cache results and the number of nodes in one ten-second step.
 #[derive(Clone, Debug, Default)]
@@ -82,8 +82,8 @@ impl FleetSecond {
 
 impl FleetStep {
     pub(super) fn add(&mut self, summary: &TrafficSummary) {
-        self.figures.requests.add(summary.total);
-        self.figures.latencies += &summary.latencies;
+        self.stats.requests.add(summary.total);
+        self.stats.latencies += &summary.latencies;
         if let Some(cache) = &summary.cache {
             self.details.cache.add(&cache.total);
         }

@@ -22,7 +22,7 @@ pub struct RuleSet {
     pub ledger: Option<Ledger>,
     /// The ledger of the fleet that the node followed before, which stays in use until the new
     /// fleet has rules. Invariant: `None` once `ledger` has a commit.
-    pub former: Option<Ledger>,
+    pub previous_ledger: Option<Ledger>,
     /// The rule versions that nodes wrote without an orchestrator. Invariant: each is newer than
     /// its rule in `ledger`, and not too far ahead (`Override::void_beside`).
     pub overrides: OverrideSet,
@@ -91,7 +91,7 @@ impl RuleSet {
     }
 
     fn serving_ledger(&self) -> Option<&Ledger> {
-        self.former.as_ref().or(self.ledger.as_ref())
+        self.previous_ledger.as_ref().or(self.ledger.as_ref())
     }
 
     /// Returns the active version of a rule, ignoring overlays. The version may be retired.

@@ -22,7 +22,7 @@ pub enum FromNode {
     /// The state of the node's rules, process and neighbours.
     Report(Box<Report>),
     /// Overrides for the orchestrator to adopt.
-    HandIn(Vec<Override>),
+    AdoptionRequest(Vec<Override>),
     /// The node's whole ledger, in response to `LedgerRequest`.
     Ledger(Delta),
     /// The node is shutting down, and no other process takes over.
@@ -46,7 +46,7 @@ pub enum FromOrchestrator {
     Beacon(Beacon),
     /// A rotation of the cluster key.
     Link(KeyLink),
-    /// The outcomes of the overrides that the node sent in `HandIn`.
+    /// The outcomes of the overrides that the node sent in `AdoptionRequest`.
     Settled(Vec<Settled>),
     /// Asks for the node's whole ledger.
     LedgerRequest,

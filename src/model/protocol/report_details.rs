@@ -40,7 +40,7 @@ pub struct NodeLinks {
     /// Up to `MAX_LINKS` detours that the node uses.
     pub detours: Vec<DetourLink>,
     /// The node's resource usage, if it is reported.
-    pub process: Option<ProcessFigures>,
+    pub process: Option<ProcessStats>,
     /// The node's warnings about itself, with at most one of each kind.
     pub warnings: Vec<NodeWarning>,
 }
@@ -58,7 +58,7 @@ pub struct NodeWarning {
 
 /// The uptime and resource usage of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProcessFigures {
+pub struct ProcessStats {
     /// The time since the process started.
     pub uptime: Duration,
     /// The resident memory in bytes, if the system reports it.
@@ -176,4 +176,4 @@ pub const MAX_INDIRECT_REPORTS: usize = 256;
 pub const MAX_INDIRECT_REJECTIONS: usize = 64;
 /// The age after which a node's forwarded status is ignored. A node without a stream to an
 /// orchestrator announces its status about once a second.
-pub const SIGHTING_TTL: Duration = Duration::from_secs(10);
+pub const INDIRECT_REPORT_TTL: Duration = Duration::from_secs(10);

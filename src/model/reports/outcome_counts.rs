@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::latencies::Latencies;
 use super::rule_counts::RuleCounts;
-use super::traffic::{Attempts, Figures, Requests};
+use super::traffic::{Attempts, RequestStats, Requests};
 use crate::words;
 
 words! {
@@ -113,7 +113,7 @@ pub struct OtherAttempts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ObservedTraffic {
     /// What the targets responded.
-    pub figures: Figures,
+    pub stats: RequestStats,
     /// What the clients experienced.
     pub outcomes: Outcomes,
 }
@@ -234,14 +234,14 @@ impl RuleOutcomes {
 impl ObservedTraffic {
     /// Adds the counts of `more`.
     pub fn add(&mut self, more: &ObservedTraffic) {
-        self.figures.add(&more.figures);
+        self.stats.add(&more.stats);
         self.outcomes.add(&more.outcomes);
     }
 
     /// The increase since an earlier reading of the same counters.
     pub fn since(&self, earlier: &ObservedTraffic) -> ObservedTraffic {
-        let stats = self.figures.since(&earlier.figures);
-        ObservedTraffic { figures: stats, outcomes: self.outcomes.since(&earlier.outcomes) }
+        let stats = self.stats.since(&earlier.stats);
+        ObservedTraffic { stats: stats, outcomes: self.outcomes.since(&earlier.outcomes) }
     }
 }
 

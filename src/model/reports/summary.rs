@@ -37,7 +37,7 @@ pub struct TrafficSummary {
     /// The shortest round trip to a neighbour in each other region.
     pub distances: Vec<(String, Duration)>,
     /// The stats of the rules that are being rolled out.
-    pub rollouts: Vec<RolloutFigures>,
+    pub rollouts: Vec<RolloutStats>,
     /// When the summary was made, by the node's clock.
     pub made: WallTime,
     /// Certificates of the node that have expired or should have been renewed, and when they expire.
@@ -138,7 +138,7 @@ pub struct NodeDetails {
 
 /// The stats of one node for a rule that is being rolled out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RolloutFigures {
+pub struct RolloutStats {
     /// The id of the rule.
     pub rule: RuleId,
     /// The rule version to which the stats belong. Each stage of a rollout has its own version.

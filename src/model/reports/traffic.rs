@@ -48,8 +48,8 @@ pub struct RuleTraffic {
 /// The attempts at one target of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetTraffic {
-    /// The target's index in this version of the rule (`Rule::place_of`).
-    pub place: u32,
+    /// The target's number in this version of the rule (`Rule::number_of`).
+    pub number: u32,
     /// The number of attempts with each outcome.
     pub attempts: Attempts,
     /// The times from request head to response head, for the requests that the target answered.
@@ -73,7 +73,7 @@ pub struct Attempts {
 
 /// The request statistics of a rule, summed over some nodes and some period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct RequestStats {
     /// The numbers of answered and failed requests.
     pub requests: Requests,
     /// The times until the response head.
@@ -141,7 +141,7 @@ impl Attempts {
     }
 }
 
-impl Figures {
+impl RequestStats {
     /// The number of counters that `counts` returns.
     pub const COUNTS: usize = 2 + BUCKETS + PLACES;
 
@@ -152,9 +152,9 @@ impl Figures {
     }
 
     /// Rebuilds stats from the result of `counts`.
-    pub fn from_counts(counts: &[u64; Figures::COUNTS]) -> Figures {
+    pub fn from_counts(counts: &[u64; RequestStats::COUNTS]) -> RequestStats {
         let [answered, failed, ..] = *counts;
-        Figures {
+        RequestStats {
             requests: Requests { answered, failed },
             latencies: Latencies(std::array::from_fn(|at| counts[2 + at])),
             responses: Responses(std::array::from_fn(|at| counts[2 + BUCKETS + at])),
@@ -162,9 +162,9 @@ impl Figures {
     }
 
     /// The increase since an earlier reading of the same counters.
-    pub fn since(&self, earlier: &Figures) -> Figures {
+    pub fn since(&self, earlier: &RequestStats) -> RequestStats {
         let Requests { answered, failed } = earlier.requests;
-        Figures {
+        RequestStats {
             requests: Requests {
                 answered: self.requests.answered.saturating_sub(answered),
                 failed: self.requests.failed.saturating_sub(failed),
@@ -185,7 +185,7 @@ impl Figures {
     }
 
     /// Adds the counts of `more`.
-    pub fn add(&mut self, more: &Figures) {
+    pub fn add(&mut self, more: &RequestStats) {
         self.requests.add(more.requests);
         self.latencies += &more.latencies;
         self.responses += &more.responses;

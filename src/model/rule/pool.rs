@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use crate::ids::RuleId;
-use crate::reports::traffic::Figures;
+use crate::reports::traffic::RequestStats;
 use crate::rule::{Action, Rule, Target};
 
 /// Maximum bytes of a pool name: enough to name a Kubernetes service.
@@ -52,7 +52,7 @@ pub struct UsedPools {
     pub omitted: usize,
     /// The latencies and responses of targets that have left the pools since a node activated this
     /// version of the rule. A rollout judges the version by them, too.
-    pub departed: Option<Box<Figures>>,
+    pub departed: Option<Box<RequestStats>>,
 }
 
 /// An entry of a rule's `targets` that refers to all targets of a pool.
@@ -79,7 +79,7 @@ pub struct TargetOrigin {
     pub added_by: Option<(PoolName, RuleId)>,
     /// The number that identifies the target in traffic summaries. It is derived from the address,
     /// because pools can change a target's index without a new rule version.
-    pub place: u32,
+    pub number: u32,
 }
 
 /// The region whose nodes prefer a rule to those with another `home`.
@@ -115,16 +115,16 @@ impl PoolName {
 
 impl TargetOrigin {
     /// The number that identifies the target at `index`. `origins` is `None` for a rule without pools.
-    pub(crate) fn place_of(origins: Option<&[TargetOrigin]>, index: usize) -> u32 {
+    pub(crate) fn number_of(origins: Option<&[TargetOrigin]>, index: usize) -> u32 {
         let origin = origins.and_then(|origins| origins.get(index));
-        origin.map_or_else(|| u32::try_from(index).unwrap_or(u32::MAX), |origin| origin.place)
+        origin.map_or_else(|| u32::try_from(index).unwrap_or(u32::MAX), |origin| origin.number)
     }
 
-    /// The inverse of `place_of`.
-    pub(crate) fn index_of(origins: Option<&[TargetOrigin]>, place: u32) -> Option<usize> {
+    /// The inverse of `number_of`.
+    pub(crate) fn index_of(origins: Option<&[TargetOrigin]>, number: u32) -> Option<usize> {
         match origins {
-            Some(origins) => origins.iter().position(|origin| origin.place == place),
-            None => usize::try_from(place).ok(),
+            Some(origins) => origins.iter().position(|origin| origin.number == number),
+            None => usize::try_from(number).ok(),
         }
     }
 }
@@ -157,11 +157,11 @@ impl Rule {
     }
 
     /// The number that identifies the target at `index` in traffic summaries.
-    pub fn place_of(&self, index: usize) -> u32 {
-        TargetOrigin::place_of(self.pools.as_ref().map(|pools| &*pools.origins), index)
+    pub fn number_of(&self, index: usize) -> u32 {
+        TargetOrigin::number_of(self.pools.as_ref().map(|pools| &*pools.origins), index)
     }
 
-    /// Looks up a target by its number in a traffic summary. This is the inverse of `place_of`.
+    /// Looks up a target by its number in a traffic summary. This is the inverse of `number_of`.
     pub fn target_at(&self, index: u32) -> Option<&Target> {
         let origins = self.pools.as_ref().map(|pools| &*pools.origins);
         self.targets().get(TargetOrigin::index_of(origins, index)?)

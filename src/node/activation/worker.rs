@@ -114,7 +114,7 @@ impl ActivationWorker {
 
         // After a move to another cluster, keep the previous cluster's id for as long as its rules
         // are in use, so that its cookies stay valid too.
-        let ledger = set.former.as_ref().or(set.ledger.as_ref());
+        let ledger = set.previous_ledger.as_ref().or(set.ledger.as_ref());
         self.routes.locked().set_cluster(ledger.map(|ledger| ledger.head().cluster));
 
         // Also retry some of the rules that the route table refused earlier.
@@ -168,10 +168,10 @@ impl ActivationWorker {
         let (refused, mut stats) = {
             let mut routes = self.routes.locked();
             let before: Vec<ObservedTraffic> =
-                in_stages.iter().map(|id| routes.figures(id)).collect();
+                in_stages.iter().map(|id| routes.stats(id)).collect();
             let refused = routes.apply(changes);
             // No request uses the new routes yet, so these counters mark the start of the stage.
-            let from = in_stages.iter().map(|id| routes.figures(id));
+            let from = in_stages.iter().map(|id| routes.stats(id));
             let stats: BTreeMap<&RuleId, (ObservedTraffic, ObservedTraffic)> =
                 in_stages.iter().zip(before.into_iter().zip(from)).collect();
             (refused, stats)

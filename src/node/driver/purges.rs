@@ -111,7 +111,7 @@ impl PurgeEffects {
                     let _ = messages.send(DriverMessage::input(input)).await;
                 });
             }
-            PurgeEffect::HandIn(batches) => {
+            PurgeEffect::AdoptionRequest(batches) => {
                 follow.send(FromNode::Purges(PurgeUpdate { batches, positions: None }));
             }
 

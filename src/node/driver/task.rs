@@ -286,7 +286,9 @@ impl NodeDriver {
                     self.follow.close(ticket, &alarm, self.clock.now());
                 }
                 Effect::SendReport(report) => self.send_report(report),
-                Effect::HandIn(overrides) => self.follow.send(FromNode::HandIn(overrides)),
+                Effect::AdoptionRequest(overrides) => {
+                    self.follow.send(FromNode::AdoptionRequest(overrides))
+                }
                 Effect::SendLedger(ledger) => {
                     self.follow.send(FromNode::Ledger(ledger.replacement()))
                 }

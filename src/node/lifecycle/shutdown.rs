@@ -32,7 +32,7 @@ pub struct DrainPace {
     pub shutdown: Duration,
     /// How long requests in progress may take after a hot restart, when nothing waits for this
     /// process to exit.
-    pub hand_over: Duration,
+    pub hot_restart: Duration,
 }
 
 impl Node {
@@ -91,7 +91,7 @@ impl Node {
             let proxy = proxy.locked().take();
             if let Some(proxy) = proxy {
                 let (cause, timeout) = if *over.borrow() {
-                    (DrainCause::HandOver, pace.hand_over)
+                    (DrainCause::HotRestart, pace.hot_restart)
                 } else {
                     (DrainCause::Shutdown, pace.shutdown)
                 };
@@ -118,7 +118,7 @@ impl Node {
     pub async fn shutdown(self, delay: Duration, timeout: Duration, hurry: CancellationToken) {
         let stopping = CancellationToken::new();
         stopping.cancel();
-        let pace = DrainPace { delay, shutdown: timeout, hand_over: timeout };
+        let pace = DrainPace { delay, shutdown: timeout, hot_restart: timeout };
         self.serve(None, pace, &stopping, &hurry).await;
     }
 

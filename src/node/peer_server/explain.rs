@@ -139,9 +139,9 @@ fn add_targets(
     targets: &[ExplainedTarget],
 ) {
     let places = body.places.iter().enumerate();
-    let place_of: BTreeMap<&String, usize> =
+    let index_by_url: BTreeMap<&String, usize> =
         places.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
-    let place = |target: &ExplainedTarget| place_of.get(&target.address.to_string()).copied();
+    let place = |target: &ExplainedTarget| index_by_url.get(&target.address.to_string()).copied();
 
     // Order the targets by level, then by locality, then by cost. The second sort is stable, so it
     // keeps the order by cost.

@@ -224,7 +224,7 @@ impl FleetPage {
         let (_, summary) = &state.summary;
         let detours = self.relays.detours();
         let now = self.clock.now();
-        let process = self.process.figures(now);
+        let process = self.process.stats(now);
         let links = links(&self.view.load(), &self.routes.load(), summary, detours, process, now);
         Arc::new(NodeLinks { warnings: self.warnings(), ..links })
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::{
-    DetourLink, MAX_LINKS, NeighbourLink, NodeLinks, ProcessFigures, TargetLink,
+    DetourLink, MAX_LINKS, NeighbourLink, NodeLinks, ProcessStats, TargetLink,
 };
 use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::summary::TrafficSummary;
@@ -25,7 +25,7 @@ pub(super) fn links(
     routes: &Routes,
     summary: &TrafficSummary,
     mut detours: Vec<DetourLink>,
-    process: ProcessFigures,
+    process: ProcessStats,
     now: Moment,
 ) -> NodeLinks {
     let neighbours = view.neighbours.iter().take(MAX_LINKS).map(|neighbour| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tradewind_control::wire::fleet::document::nodes::Addresses;
 use tradewind_engine::config::EngineConfig;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::report_details::ProcessFigures;
+use tradewind_model::protocol::report_details::ProcessStats;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 
@@ -32,8 +32,8 @@ impl OwnProcess {
         OwnProcess { addresses, memory_limit: limits.memory_limit(), requests, started: now }
     }
 
-    pub(super) fn figures(&self, now: Moment) -> ProcessFigures {
-        ProcessFigures {
+    pub(super) fn stats(&self, now: Moment) -> ProcessStats {
+        ProcessStats {
             uptime: now.since(self.started),
             memory: limits::resident(),
             memory_limit: self.memory_limit,

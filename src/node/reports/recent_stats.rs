@@ -10,7 +10,7 @@ use std::time::Duration;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, Outcomes};
-use tradewind_model::reports::traffic::Figures;
+use tradewind_model::reports::traffic::RequestStats;
 use tradewind_proxy::routes::active::RouteTraffic;
 use tradewind_proxy::routes::sites::Routes;
 
@@ -69,7 +69,7 @@ impl RecentStats {
     /// Returns a rule's stats between the last two snapshots, or zeros if they are unknown.
     pub(crate) fn last_minute(&self, rule: &RuleId) -> ObservedTraffic {
         match (self.older.get(rule), self.newer.get(rule)) {
-            (Some(older), Some(newer)) => newer.figures().since(&older.figures()),
+            (Some(older), Some(newer)) => newer.stats().since(&older.stats()),
             _ => ObservedTraffic::default(),
         }
     }
@@ -79,7 +79,7 @@ impl RecentStats {
         match self.kept.get(rule) {
             None => staged.before,
             Some(None) => ObservedTraffic::default(),
-            Some(Some(reading)) => staged.before.since(&reading.figures()),
+            Some(Some(reading)) => staged.before.since(&reading.stats()),
         }
     }
 }
@@ -108,18 +108,18 @@ impl CounterSnapshots {
 }
 
 impl CounterSnapshot {
-    fn of(ObservedTraffic { figures, outcomes }: &ObservedTraffic) -> CounterSnapshot {
-        let counted = (0..).zip(figures.counts().chain(outcomes.counts()));
+    fn of(ObservedTraffic { stats, outcomes }: &ObservedTraffic) -> CounterSnapshot {
+        let counted = (0..).zip(stats.counts().chain(outcomes.counts()));
         CounterSnapshot(counted.filter(|(_, count)| *count > 0).collect())
     }
 
-    fn figures(&self) -> ObservedTraffic {
-        let mut counts = [0; Figures::COUNTS + Outcomes::COUNTS];
+    fn stats(&self) -> ObservedTraffic {
+        let mut counts = [0; RequestStats::COUNTS + Outcomes::COUNTS];
         for (index, count) in &self.0 {
             counts[usize::from(*index)] = *count;
         }
-        let figures = Figures::from_counts(&std::array::from_fn(|index| counts[index]));
-        ObservedTraffic { figures, outcomes: Outcomes::from_counts(&counts[Figures::COUNTS..]) }
+        let stats = RequestStats::from_counts(&std::array::from_fn(|index| counts[index]));
+        ObservedTraffic { stats, outcomes: Outcomes::from_counts(&counts[RequestStats::COUNTS..]) }
     }
 }
 
@@ -138,17 +138,19 @@ mod tests {
 
     #[test]
     fn counter_snapshot_round_trips() {
-        let mut figures =
-            Figures { requests: Requests { answered: 900, failed: 3 }, ..Figures::default() };
-        figures.latencies.add(Latencies::bucket(Duration::from_millis(9)), 897);
-        figures.responses.add(8, 890);
-        figures.responses.add(13, 7);
-        let mut figures =
-            ObservedTraffic { figures, outcomes: Outcomes::from_counts(&[9, 0, 0, 0, 0, 0, 2]) };
-        assert_eq!(CounterSnapshot::of(&figures).figures(), figures);
-        figures.outcomes = Outcomes::default();
-        assert_eq!(CounterSnapshot::of(&figures).0.len(), 5);
-        assert_eq!(CounterSnapshot::default().figures(), ObservedTraffic::default());
+        let mut stats = RequestStats {
+            requests: Requests { answered: 900, failed: 3 },
+            ..RequestStats::default()
+        };
+        stats.latencies.add(Latencies::bucket(Duration::from_millis(9)), 897);
+        stats.responses.add(8, 890);
+        stats.responses.add(13, 7);
+        let mut stats =
+            ObservedTraffic { stats, outcomes: Outcomes::from_counts(&[9, 0, 0, 0, 0, 0, 2]) };
+        assert_eq!(CounterSnapshot::of(&stats).stats(), stats);
+        stats.outcomes = Outcomes::default();
+        assert_eq!(CounterSnapshot::of(&stats).0.len(), 5);
+        assert_eq!(CounterSnapshot::default().stats(), ObservedTraffic::default());
     }
 
     #[test]

@@ -16,7 +16,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
-use tradewind_model::reports::summary::RolloutFigures;
+use tradewind_model::reports::summary::RolloutStats;
 use tradewind_model::rule::outline::Outline;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{HostPattern, Rule};
@@ -77,7 +77,7 @@ impl SiteStats {
         routes: &Routes,
         staged: &[(RuleId, StagedRuleState)],
         recent: &RecentStats,
-    ) -> Vec<RolloutFigures> {
+    ) -> Vec<RolloutStats> {
         if self.sites.is_empty() {
             return Vec::new();
         }
@@ -153,7 +153,7 @@ impl StagedSite {
         rules
     }
 
-    fn stats(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentStats) -> RolloutFigures {
+    fn stats(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentStats) -> RolloutStats {
         let before = *self.before.get_or_insert_with(|| {
             let mut sum = ObservedTraffic::default();
             for rule in rules.keys() {
@@ -172,7 +172,7 @@ impl StagedSite {
             waiting.extend(targets.map(|known| (Arc::as_ptr(known), known.cell.in_flight())));
         }
 
-        RolloutFigures {
+        RolloutStats {
             rule: id.clone(),
             version: self.version,
             uses_new: self.uses_new,

@@ -201,7 +201,7 @@ impl<'a> TargetReader<'a> {
         (attempts.total() > 0 || state != TargetCondition::Used).then(|| {
             (
                 address.clone(),
-                TargetTraffic { place: route.reported_index(index), attempts, latencies, state },
+                TargetTraffic { number: route.reported_index(index), attempts, latencies, state },
             )
         })
     }

@@ -21,7 +21,7 @@ use tradewind_model::reports::clients::{MAX_CLIENT_TAGS, client_tag};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{MAX_LISTED, Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
-use tradewind_model::reports::summary::{NodeDetails, RolloutFigures, RuleSummary, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, RolloutStats, RuleSummary, TrafficSummary};
 use tradewind_model::reports::traffic::Requests;
 use tradewind_model::rule::{Action, Balance};
 use tradewind_platform::telemetry::clock::Clock;
@@ -306,7 +306,7 @@ impl Summarizer {
 
     /// Returns the stats of all rules in a rollout, those with requests first. The order rotates
     /// with each call, because a summary may not have room for all of them.
-    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleSummary]) -> Vec<RolloutFigures> {
+    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleSummary]) -> Vec<RolloutStats> {
         let staged = self.node.activator.staged();
         if let Some(ledger) = &self.node.view.load().status.rule_set.ledger {
             self.sites.follow(ledger);
@@ -334,7 +334,7 @@ impl Summarizer {
         let stats =
             staged.iter().filter_map(|(rule, staged)| self.stage_stats(routes, rule, staged));
 
-        let mut stats: Vec<RolloutFigures> = stats.chain(of_sites).collect();
+        let mut stats: Vec<RolloutStats> = stats.chain(of_sites).collect();
         self.turn = (self.turn + ROLLOUTS_PER_TURN) % stats.len().max(1);
         stats.rotate_left(self.turn);
         stats.sort_by_key(|one| one.now.outcomes.requests == 0 && one.waiting == 0);
@@ -348,7 +348,7 @@ impl Summarizer {
         routes: &Routes,
         rule: &RuleId,
         staged: &StagedRuleState,
-    ) -> Option<RolloutFigures> {
+    ) -> Option<RolloutStats> {
         let route = routes.route(rule)?;
         if self.sites.contains(rule) {
             return None;
@@ -359,7 +359,7 @@ impl Summarizer {
         let now = route.observed().since(&staged.from);
         let before = self.recent.before(rule, staged);
 
-        let stats = RolloutFigures {
+        let stats = RolloutStats {
             rule: rule.clone(),
             version: staged.version,
             uses_new: staged.uses_new,

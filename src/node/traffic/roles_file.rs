@@ -39,7 +39,8 @@ struct StoredElection {
 #[serde(default, rename_all = "camelCase")]
 struct StoredMember {
     result: String,
-    is_former: bool,
+    #[serde(rename = "isFormer")]
+    was_holder: bool,
     is_returned: bool,
     is_rival: bool,
 }
@@ -129,9 +130,9 @@ fn write(path: &Path, saved: &SavedElections) {
 impl StoredElection {
     fn of(election: &Election) -> StoredElection {
         let member = |(name, member): (&String, &Member)| {
-            let Member { result, is_former, is_returned, is_rival, .. } = *member;
+            let Member { result, was_holder, is_returned, is_rival, .. } = *member;
             let result = result.as_str().to_owned();
-            (name.clone(), StoredMember { result, is_former, is_returned, is_rival })
+            (name.clone(), StoredMember { result, was_holder, is_returned, is_rival })
         };
 
         StoredElection {
@@ -155,7 +156,7 @@ impl StoredElection {
         for (name, stored) in self.members {
             let member = election.members.entry(name).or_default();
             member.result = CheckResult::parse(&stored.result).unwrap_or_default();
-            member.is_former = stored.is_former;
+            member.was_holder = stored.was_holder;
             member.is_returned = stored.is_returned;
             member.is_rival = stored.is_rival;
         }

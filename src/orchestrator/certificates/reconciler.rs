@@ -160,7 +160,7 @@ impl CertificateReconciler {
     }
 
     fn can_write(&self) -> bool {
-        self.records.view().fence.is_none() && self.records.trouble().is_none()
+        self.records.view().fence.is_none() && self.records.store_error().is_none()
     }
 
     fn is_superseded(&self, account: &AcmeAccount) -> bool {

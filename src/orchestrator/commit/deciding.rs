@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tradewind_engine::commits::adoption::Adoption;
 use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_engine::commits::log_entry::LogEntry;
-use tradewind_engine::commits::recovery::{Offer, RecoverError};
+use tradewind_engine::commits::recovery::{OfferedLedger, RecoverError};
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Write, WriteResponse};
 use tradewind_engine::commits::write_memory::Remembered;
@@ -46,7 +46,7 @@ pub(crate) struct DecisionState {
     /// `commits`.
     pub(crate) hosts: RulesByHost,
     /// Ledgers that nodes sent, for an operator to recover from; bounded by OFFERED_LEDGERS.
-    offers: Vec<Offer>,
+    offers: Vec<OfferedLedger>,
 }
 
 /// The accumulated effects of one group of commands.
@@ -147,8 +147,8 @@ impl DecisionState {
             DriverCommand::Write(write, claim, _) => {
                 CommandReply::Write(self.write(write, claim.as_deref(), shared, turn))
             }
-            DriverCommand::HandIn(overrides, _) => {
-                CommandReply::HandIn(self.hand_in(overrides, shared, turn))
+            DriverCommand::AdoptionRequest(overrides, _) => {
+                CommandReply::AdoptionRequest(self.adopt_submitted(overrides, shared, turn))
             }
 
             DriverCommand::Greeted(node, hello) => {
@@ -197,7 +197,7 @@ impl DecisionState {
                 CommandReply::Done
             }
 
-            DriverCommand::Offer(offer, asked) => {
+            DriverCommand::OfferedLedger(offer, asked) => {
                 self.take_offer(offer, asked, shared, turn);
                 CommandReply::Done
             }
@@ -209,7 +209,7 @@ impl DecisionState {
         }
     }
 
-    fn hand_in(
+    fn adopt_submitted(
         &mut self,
         overrides: &[Override],
         shared: &OrchestratorContext,
@@ -325,7 +325,7 @@ impl DecisionState {
     /// for the recovery.
     fn take_offer(
         &mut self,
-        offer: &Offer,
+        offer: &OfferedLedger,
         asked: &Head,
         shared: &OrchestratorContext,
         turn: &mut GroupEffects,
@@ -365,7 +365,7 @@ impl DecisionState {
 
     fn recover(
         &mut self,
-        offers: &[Offer],
+        offers: &[OfferedLedger],
         request: RecoveryRequest,
         shared: &OrchestratorContext,
         turn: &mut GroupEffects,

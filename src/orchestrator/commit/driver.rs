@@ -246,11 +246,14 @@ impl Loop {
                     command.fail(&DriverError::Unavailable(why.clone()));
                 }
                 _ if writes_wait && command.writes() => rest.push_back(command),
-                Some(_) if is_fenced && matches!(command, DriverCommand::Offer(..)) => {
+                Some(_) if is_fenced && matches!(command, DriverCommand::OfferedLedger(..)) => {
                     group.push(command)
                 }
                 Some(_)
-                    if matches!(command, DriverCommand::HandIn(..) | DriverCommand::Offer(..)) =>
+                    if matches!(
+                        command,
+                        DriverCommand::AdoptionRequest(..) | DriverCommand::OfferedLedger(..)
+                    ) =>
                 {
                     rest.push_back(command);
                 }

@@ -135,8 +135,8 @@ impl Loop {
             commands.into_iter().partition(|command| {
                 matches!(
                     command,
-                    DriverCommand::HandIn(..)
-                        | DriverCommand::Offer(..)
+                    DriverCommand::AdoptionRequest(..)
+                        | DriverCommand::OfferedLedger(..)
                         | DriverCommand::Greeted(..)
                 )
             });

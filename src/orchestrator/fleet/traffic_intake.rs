@@ -161,7 +161,7 @@ impl State {
                     // Reset the baseline of client traffic if more summaries were dropped. They
                     // leave a gap in the stats, which may still lie ahead in the queue.
                     if self.dropped.load(Relaxed) > known_drops {
-                        Arc::make_mut(&mut traffic).forget_usual_visitors();
+                        Arc::make_mut(&mut traffic).reset_request_rates();
                     }
                     known_drops = passed_drops;
                     drop(reply.send(traffic.clone()));
@@ -186,7 +186,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use tradewind_engine::problems::lost_visitors::lost_visitors;
+    use tradewind_engine::problems::lost_clients::lost_clients;
     use tradewind_engine::traffic::overview::{Overview, Rules};
     use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
     use tradewind_model::reports::traffic::Requests;
@@ -252,7 +252,7 @@ mod tests {
                 add(&intake, "iad", requests(if is_late { 1 } else { 30 }), second);
                 intake.snapshot();
             }
-            assert_eq!(lost_visitors(&intake.snapshot(), &BTreeSet::new(), s(140)).len(), problems);
+            assert_eq!(lost_clients(&intake.snapshot(), &BTreeSet::new(), s(140)).len(), problems);
         }
     }
 

@@ -19,7 +19,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
     let mut text = String::new();
     let metrics = &shared.metrics;
     let view = shared.records.view();
-    let is_fenced = u8::from(view.fence.is_some() || shared.records.trouble().is_some());
+    let is_fenced = u8::from(view.fence.is_some() || shared.records.store_error().is_some());
 
     let followers = write_node_states(shared, view.ledger.position(), &mut text);
 
@@ -115,7 +115,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     }
 
     // Report on etcd.
-    let is_failing = u8::from(shared.records.trouble().is_some());
+    let is_failing = u8::from(shared.records.store_error().is_some());
     let help = "1 if etcd is not accepting writes.";
     value("tradewind_store_failing", "gauge", help, is_failing, text);
 

@@ -7,7 +7,7 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
-use tradewind_engine::commits::recovery::{Consent, Recovered};
+use tradewind_engine::commits::recovery::{AcceptedLosses, Recovered};
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_engine::fleet::followers::Follower;
 use tradewind_model::ids::RuleId;
@@ -44,7 +44,7 @@ pub(crate) struct ControlCalls {
 impl ControlService for ControlCalls {
     async fn recover(&self, request: Request<RecoverRequest>) -> Reply<RecoverResponse> {
         let RecoverRequest { from, new_fleet, accept_loss, dry_run } = request.into_inner();
-        let consent = Consent { new_fleet, loss: accept_loss };
+        let consent = AcceptedLosses { new_fleet, loss: accept_loss };
         let request = command::RecoveryRequest { consent, dry_run };
 
         let done = recover::recover(&self.shared, &from, self.token.as_deref(), request).await;

@@ -276,7 +276,7 @@ impl IdentityService for Identities {
 
         let keys = self.cluster.trust().keys().into_iter();
         let keys = keys.map(|key| ClusterKey { key: key.to_string(), state: state(&key).into() });
-        let users_of_former_keys = self.cluster.users_of_former_keys(&self.fleet.followers());
+        let users_of_former_keys = self.cluster.users_of_previous_keys(&self.fleet.followers());
         Ok(Response::new(ListKeysResponse { keys: keys.collect(), users_of_former_keys }))
     }
 

@@ -23,7 +23,7 @@ use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::relay_service_server::RelayService;
-use tradewind_proto::v1::{RelayRequest, RelayResponse};
+use tradewind_proto::v1::{NodeReportsRequest, NodeReportsResponse};
 
 use super::{Reply, status};
 use crate::dependencies::Dependencies;
@@ -39,13 +39,13 @@ pub(super) struct NodeReportService {
     pub(super) shared: ErasedArc<OrchestratorContext>,
 }
 
-type Out = mpsc::Sender<Result<RelayResponse, Status>>;
+type Out = mpsc::Sender<Result<NodeReportsResponse, Status>>;
 
 #[tonic::async_trait]
 impl RelayService for NodeReportService {
-    type RelayStream = Pin<Box<dyn Stream<Item = Result<RelayResponse, Status>> + Send>>;
+    type RelayStream = Pin<Box<dyn Stream<Item = Result<NodeReportsResponse, Status>> + Send>>;
 
-    async fn relay(&self, request: Request<RelayRequest>) -> Reply<Self::RelayStream> {
+    async fn relay(&self, request: Request<NodeReportsRequest>) -> Reply<Self::RelayStream> {
         if request.get_ref().process == self.shared.others.process {
             return Err(Status::failed_precondition(
                 "an orchestrator cannot subscribe to its own node reports",
@@ -159,7 +159,7 @@ async fn send_paging(on_call: &OnCall, out: &Out) {
     let mut changes = on_call.paging.subscribe();
     loop {
         let paging = Some(changes.borrow_and_update().to_wire());
-        let message = RelayResponse { paging, ..RelayResponse::default() };
+        let message = NodeReportsResponse { paging, ..NodeReportsResponse::default() };
         if out.send(Ok(message)).await.is_err() {
             return;
         }

@@ -30,7 +30,7 @@ use tradewind_proto::field;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::relay_service_client::RelayServiceClient;
 use tradewind_proto::v1::{
-    DrainOrder, OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
+    DrainOrder, NodeReportsRequest, OrchestratorState, SendHeartbeatRequest, SetDrainingRequest,
 };
 
 use super::session::receiving::record_report;
@@ -122,7 +122,7 @@ impl RemoteNodes {
         let request = with_credentials(
             &self.shared.cluster,
             &self.shared.others,
-            RelayRequest {
+            NodeReportsRequest {
                 process: self.shared.others.process,
                 purges: Some(self.shared.purges.logs().positions().to_wire()),
             },
@@ -172,7 +172,7 @@ impl RemoteNodes {
     fn handle_state(&self, state: &OrchestratorState) {
         let shared = &self.shared;
         let theirs = WallTime(state.time_ms);
-        shared.others.peer_orchestrators().heard(&self.url, &field::reason(state.trouble.clone()));
+        shared.others.peer_orchestrators().heard(&self.url, &field::reason(state.error.clone()));
         shared.fleet.clocks().heard(&self.url, theirs, shared.clock.wall(), shared.clock.now());
     }
 
@@ -239,7 +239,7 @@ impl RemoteNodes {
             }
             Some(
                 FromNode::Hello(_)
-                | FromNode::HandIn(_)
+                | FromNode::AdoptionRequest(_)
                 | FromNode::Ledger(_)
                 | FromNode::Purges(_),
             ) => {}

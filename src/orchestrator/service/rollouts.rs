@@ -11,7 +11,7 @@ use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::commits::write::Write;
 use tradewind_engine::rollout::stats::Group as Nodes;
 use tradewind_model::ledger::commit_note::CommitNote;
-use tradewind_model::reports::traffic::{Figures, Requests};
+use tradewind_model::reports::traffic::{RequestStats, Requests};
 use tradewind_model::rule::rollout::{Rollout, Stage, Unclear};
 use tradewind_proto::v1::rollout_service_server::RolloutService;
 use tradewind_proto::v1::{
@@ -274,7 +274,7 @@ fn running(status: &RolloutState) -> RolloutStatus {
 }
 
 fn nodes(group: &Nodes) -> RolloutGroup {
-    let quantile = |of: &Figures, share| of.latencies.quantile(share).unwrap_or(0.0);
+    let quantile = |of: &RequestStats, share| of.latencies.quantile(share).unwrap_or(0.0);
     let counts = |Requests { answered, failed }| RequestCounts { answered, failed };
     RolloutGroup {
         nodes: u32::try_from(group.nodes).unwrap_or(u32::MAX),

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
-use tradewind_engine::commits::recovery::Offer;
+use tradewind_engine::commits::recovery::OfferedLedger;
 use tradewind_model::ledger::Ledger;
 use tradewind_platform::identity::grant::cluster_key_of;
 use tradewind_platform::identity::name::Identity;
@@ -51,7 +51,7 @@ impl Cluster {
 
     /// Merges the ledger of a node, which also recovers a lost store.
     pub(super) async fn merge(&self, ledger: Ledger) {
-        let offers = vec![Offer { from: None, ledger }];
+        let offers = vec![OfferedLedger { from: None, ledger }];
         let recover = |reply| DriverCommand::Recover(offers, Default::default(), reply);
         self.orchestrator.shared().records.ask(recover).await.unwrap().unwrap().unwrap();
     }

@@ -133,7 +133,7 @@ async fn orchestrator_adopts_and_acknowledges_node_override() {
     };
     let retired = Override { body: Body::Retired, ..offered }.sign(&node_key(9));
 
-    node.say(&FromNode::HandIn(vec![retired.clone()])).await;
+    node.say(&FromNode::AdoptionRequest(vec![retired.clone()])).await;
     let settled = node.hear(|said| match said {
         FromOrchestrator::Settled(settled) => Some(settled.clone()),
         _ => None,
@@ -398,7 +398,7 @@ async fn rejects_override_with_malformed_body() {
     }
     .sign(&node_key(9));
 
-    node.say(&FromNode::HandIn(vec![garbage])).await;
+    node.say(&FromNode::AdoptionRequest(vec![garbage])).await;
     let settled = node.hear(|said| match said {
         FromOrchestrator::Settled(settled) => Some(settled.clone()),
         _ => None,

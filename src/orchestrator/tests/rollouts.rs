@@ -10,8 +10,8 @@ use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
-use tradewind_model::reports::summary::{RolloutFigures, TrafficSummary};
-use tradewind_model::reports::traffic::{Figures, Requests};
+use tradewind_model::reports::summary::{RolloutStats, TrafficSummary};
+use tradewind_model::reports::traffic::{RequestStats, Requests};
 use tradewind_model::rule::rollout::Rollout;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
@@ -37,10 +37,10 @@ fn staged(id: &str, port: u16) -> proto::StageRulesRequest {
 }
 
 /// So many requests, of which some failed.
-fn stats(answered: u64, failed: u64) -> Figures {
+fn stats(answered: u64, failed: u64) -> RequestStats {
     let mut latencies = Latencies::default();
     latencies.add(Latencies::bucket(Duration::from_millis(10)), answered);
-    Figures { requests: Requests { answered, failed }, latencies, ..Figures::default() }
+    RequestStats { requests: Requests { answered, failed }, latencies, ..RequestStats::default() }
 }
 
 impl Node {
@@ -51,12 +51,12 @@ impl Node {
 
     /// Reports a rule's stats as a node in the current stage would.
     async fn report_traffic(&self, id: &str, answered: u64, failed: u64) {
-        let rollouts = self.staged(id).map(|(version, rollout)| RolloutFigures {
+        let rollouts = self.staged(id).map(|(version, rollout)| RolloutStats {
             rule: RuleId::parse(id).unwrap(),
             version,
             uses_new: rollout.includes(&self.id, "eu"),
-            now: ObservedTraffic { figures: stats(answered, failed), ..Default::default() },
-            before: ObservedTraffic { figures: stats(5_000, 5), ..Default::default() },
+            now: ObservedTraffic { stats: stats(answered, failed), ..Default::default() },
+            before: ObservedTraffic { stats: stats(5_000, 5), ..Default::default() },
             waiting: 0,
         });
         let total = Requests { answered: 100, failed: 0 };

@@ -454,7 +454,7 @@ async fn corrupt_etcd_log_fences_new_orchestrator() {
     // Recover as the error message suggests.
     log.remove("").await;
     let gone = async {
-        while one.shared().records.trouble().is_none() {
+        while one.shared().records.store_error().is_none() {
             tokio::task::yield_now().await;
         }
     };

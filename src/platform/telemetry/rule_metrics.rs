@@ -18,7 +18,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
-use tradewind_model::reports::traffic::{Attempts, Figures};
+use tradewind_model::reports::traffic::{Attempts, RequestStats};
 use tradewind_model::rule::TargetAddress;
 
 use super::request_record::PASSED_TLS;
@@ -409,7 +409,7 @@ impl RuleCounters {
     }
 
     /// Adds the latencies and the responses of the `wanted` targets that have their own histogram.
-    pub fn add_stats(&self, stats: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
+    pub fn add_stats(&self, stats: &mut RequestStats, wanted: impl Fn(&TargetAddress) -> bool) {
         let targets = self.targets.locked();
         for target in targets.list.iter().filter(|target| wanted(&target.address)) {
             if let Some(exchanges) = self.own_exchanges(&target.at) {

@@ -22,7 +22,7 @@ pub(crate) enum TrafficPhase {
 pub enum DrainCause {
     Shutdown,
     /// A new process has taken over the sockets. This process receives no more rules or purges.
-    HandOver,
+    HotRestart,
 }
 
 /// Keeps a listener accepting until the grace period of a drain is over.
@@ -146,7 +146,7 @@ fn drained(
 
         // Wait for a request that may already be in flight, so that its response can announce that
         // the connection closes.
-        let is_hot_restart = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
+        let is_hot_restart = *phase.borrow() == TrafficPhase::Draining(DrainCause::HotRestart);
         Box::pin(sleep(if is_hot_restart { hot_restart_grace } else { ACCEPT_GRACE })).await;
         true
     }

@@ -65,7 +65,7 @@ impl AttemptObservation {
     /// Records the client and URL path (`client`) for which the target has responded.
     pub(crate) fn record_client(&mut self, client: AffectedClient, is_2xx: bool) {
         self.response = Some((client, is_2xx));
-        self.attempt.witnessed(client);
+        self.attempt.set_client(client);
     }
 
     /// Records that a good response head has arrived.

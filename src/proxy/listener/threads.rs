@@ -457,7 +457,7 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
 
     // Record a hot restart, which turns the cache off. Doing so before the end of the grace period
     // would send all of that period's traffic to the targets.
-    let is_replaced = *phase.borrow() == TrafficPhase::Draining(DrainCause::HandOver);
+    let is_replaced = *phase.borrow() == TrafficPhase::Draining(DrainCause::HotRestart);
     pipeline.worker.is_replaced.set(is_replaced);
     pipeline.worker.shedding.is_handed_over.store(is_replaced, Relaxed);
 }

@@ -16,7 +16,7 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, TargetError};
-use tradewind_model::reports::traffic::Figures;
+use tradewind_model::reports::traffic::RequestStats;
 use tradewind_model::rule::{Balance, Rule, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
@@ -314,7 +314,7 @@ pub trait RouteTraffic {
     fn observed(&self) -> ObservedTraffic;
 
     /// The latencies and responses of the targets that have left the rule's pools.
-    fn departed_stats(&self) -> Figures;
+    fn departed_stats(&self) -> RequestStats;
 }
 
 impl RouteTraffic for ActiveRoute {
@@ -337,24 +337,24 @@ impl RouteTraffic for ActiveRoute {
     fn observed(&self) -> ObservedTraffic {
         let counters = &self.payload.stats.counters;
         let outcomes = counters.outcomes();
-        let mut figures = Figures { requests: outcomes.answered(), ..self.departed_stats() };
-        counters.add_stats(&mut figures, |_| true);
+        let mut stats = RequestStats { requests: outcomes.answered(), ..self.departed_stats() };
+        counters.add_stats(&mut stats, |_| true);
         if let Some(shared) = counters.shared_exchanges() {
-            shared.add_to(&mut figures);
+            shared.add_to(&mut stats);
         }
 
         if let Some(cache) = counters.used_cache() {
-            figures.requests = cache.at_targets(figures.requests);
+            stats.requests = cache.at_targets(stats.requests);
         }
 
-        let mut observed = ObservedTraffic { figures, outcomes };
+        let mut observed = ObservedTraffic { stats, outcomes };
         if let Some(delegated) = counters.used_delegated() {
             delegated.add_to(&mut observed);
         }
         observed
     }
 
-    fn departed_stats(&self) -> Figures {
+    fn departed_stats(&self) -> RequestStats {
         let departed = self.rule.pools.as_ref().and_then(|pools| pools.departed.as_deref());
         departed.copied().unwrap_or_default()
     }

@@ -44,7 +44,7 @@ impl RouteTargets for ActiveRoute {
     }
 
     fn reported_index(&self, index: usize) -> u32 {
-        self.joined().place_of(self.payload.upstreams.target_index(index))
+        self.joined().number_of(self.payload.upstreams.target_index(index))
     }
 
     fn rule_with_targets(&self) -> Arc<Rule> {

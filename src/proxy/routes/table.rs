@@ -300,7 +300,7 @@ impl RoutesState {
     }
 
     /// The statistics of a rule's requests so far. They are empty if the rule does not exist.
-    pub fn figures(&self, id: &RuleId) -> ObservedTraffic {
+    pub fn stats(&self, id: &RuleId) -> ObservedTraffic {
         self.table.route(id).map_or_else(ObservedTraffic::default, |route| route.observed())
     }
 

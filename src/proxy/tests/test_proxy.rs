@@ -238,7 +238,7 @@ impl TestProxy {
     pub(super) fn hot_restart(self) -> std::thread::JoinHandle<()> {
         let address = self.handle.addresses()[0];
         let drain =
-            self.handle.drain(DrainCause::HandOver, TEST_TIMEOUT * 3, CancellationToken::new());
+            self.handle.drain(DrainCause::HotRestart, TEST_TIMEOUT * 3, CancellationToken::new());
         let draining = std::thread::spawn(move || block_on(drain));
         eventually("the listener is closed", || TcpStream::connect(address).is_err());
         draining

@@ -107,7 +107,7 @@ impl Attempt {
 
     /// Records which client receives the response, so that an error can be attributed to that
     /// client.
-    pub fn witnessed(&mut self, client: AffectedClient) {
+    pub fn set_client(&mut self, client: AffectedClient) {
         self.client = Some(client);
     }
 

@@ -21,7 +21,7 @@ use crate::balance::hash;
 use crate::balance::scaling::{MAX_WEIGHT, common_factor};
 use crate::balance::sets::SetName;
 
-/// A bit that is set in every `TargetOrigin::place`, so that the value cannot be mistaken for a
+/// A bit that is set in every `TargetOrigin::number`, so that the value cannot be mistaken for a
 /// list index.
 const JOINED_INDEX: u32 = 1 << 31;
 
@@ -97,8 +97,9 @@ impl Pools {
         for (_, mut target, added_by) in joined {
             let further = further_weights.get(&target.address).copied().unwrap_or(0);
             target.weight = target.weight.saturating_add(further);
-            let place = hash::identity(target.address.to_string().as_bytes()) as u32 | JOINED_INDEX;
-            origins.push(TargetOrigin { added_by, place });
+            let number =
+                hash::identity(target.address.to_string().as_bytes()) as u32 | JOINED_INDEX;
+            origins.push(TargetOrigin { added_by, number });
             targets.push(target);
         }
 

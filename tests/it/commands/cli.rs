@@ -229,11 +229,11 @@ fn stopped_orchestrator_can_be_backed_up_and_recovered() {
 #[test]
 fn push_benchmark_reports_latency_percentiles() {
     let said = ok(&["bench", "push", "--rules", "3", "--pushes", "2"]);
-    let figures = |line: &str| -> Vec<f64> {
+    let stats = |line: &str| -> Vec<f64> {
         line.split_whitespace().filter_map(|word| word.parse().ok()).collect()
     };
     let rows: Vec<Vec<f64>> =
-        said.lines().filter(|line| line.trim_start().starts_with("3 ")).map(figures).collect();
+        said.lines().filter(|line| line.trim_start().starts_with("3 ")).map(stats).collect();
     // Rules, p50, p99, last and when the push was answered; with a disk also what that took.
     assert_eq!(rows.iter().map(Vec::len).collect::<Vec<_>>(), [5, 6], "{said}");
     assert!(rows.iter().flatten().all(|figure| *figure > 0.0), "{said}");

@@ -234,8 +234,8 @@ fn purge_without_orchestrator_spreads_and_is_recorded_later() {
     fleet.nodes.iter_mut().for_each(|node| node.kill());
     fleet.nodes[0].start();
     fleet.start_orchestrator();
-    let handed_in = eventually(TIMEOUT, "the orchestrator has it", || listed(fleet.http).pop());
-    assert_eq!((&handed_in["node"], &handed_in["value"]), (&json!("n1"), &json!("/a")));
+    let submitted = eventually(TIMEOUT, "the orchestrator has it", || listed(fleet.http).pop());
+    assert_eq!((&submitted["node"], &submitted["value"]), (&json!("n1"), &json!("/a")));
 }
 
 #[test]

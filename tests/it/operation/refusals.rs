@@ -146,9 +146,9 @@ fn check_blames_site_for_refusals_even_after_restart() {
     assert_eq!(document["refusals"][0]["rule"], "office");
     let rules = document["rules"].as_array().unwrap();
     let row = |id: &str| rules.iter().find(|rule| rule["id"] == id).unwrap();
-    for figures in [&document["traffic"], &document["regions"][0], row("shop"), row("office")] {
-        assert!(figures["refusedShare"].as_f64() > Some(0.9), "{figures}");
-        assert_eq!(figures["failedShare"], 0.0, "{figures}");
+    for stats in [&document["traffic"], &document["regions"][0], row("shop"), row("office")] {
+        assert!(stats["refusedShare"].as_f64() > Some(0.9), "{stats}");
+        assert_eq!(stats["failedShare"], 0.0, "{stats}");
     }
     assert_eq!(row("office")["labels"], json!([]));
     let top = shop.tradewind(&["top"]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tradewind_engine::commits::fence::{Fence, HeadVerdict};
-use tradewind_engine::commits::recovery::{Consent, Offer, RecoverError};
+use tradewind_engine::commits::recovery::{AcceptedLosses, OfferedLedger, RecoverError};
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_engine::fleet::followers::reconnect_spread;
@@ -152,7 +152,7 @@ impl Authority {
     pub fn merge(&mut self, node: usize, ledger: Ledger, now: WallTime) {
         let Some(follower) = self.followers.get_mut(&node) else { return };
         follower.at = Some(*ledger.signed());
-        let offer = Offer { from: Some(follower.node.clone()), ledger };
+        let offer = OfferedLedger { from: Some(follower.node.clone()), ledger };
         let before = self.commits.ledger().position();
         self.commits.merge(&offer, &self.key, now).unwrap();
         self.commits.seal(&self.key);
@@ -175,9 +175,9 @@ impl Authority {
 
     /// An operator's recovery from what these nodes hold.
     pub fn recover(&mut self, ledgers: &[Ledger], now: WallTime) -> Result<(), RecoverError> {
-        let offer = |ledger: &Ledger| Offer { from: None, ledger: ledger.clone() };
+        let offer = |ledger: &Ledger| OfferedLedger { from: None, ledger: ledger.clone() };
         let offers = ledgers.iter().map(offer).collect();
-        self.commits.recover(offers, Consent::default(), &self.key, now)?;
+        self.commits.recover(offers, AcceptedLosses::default(), &self.key, now)?;
         self.tick += 1_000_000;
         Ok(())
     }

@@ -53,9 +53,9 @@ impl SimulatedFleet {
                 let ledger = Box::new(ledger);
                 self.at(delay, SimEvent::Offered { node: index, life, ledger });
             }
-            Effect::HandIn(overrides) => {
+            Effect::AdoptionRequest(overrides) => {
                 let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
-                self.at(delay, SimEvent::HandIn { node: index, life, overrides });
+                self.at(delay, SimEvent::AdoptionRequest { node: index, life, overrides });
             }
             Effect::SendDigest { to, digest } => {
                 self.counts.digests += 1;

@@ -163,7 +163,7 @@ pub(super) enum SimEvent {
         ticket: Ticket,
         hello: Box<tradewind_model::protocol::follow::Hello>,
     },
-    HandIn {
+    AdoptionRequest {
         node: usize,
         life: u32,
         overrides: Vec<tradewind_model::ledger::overrides::Override>,
@@ -463,7 +463,9 @@ impl SimulatedFleet {
             SimEvent::Hello { node, life, ticket, hello } => {
                 self.hello(node, life, ticket, &hello);
             }
-            SimEvent::HandIn { node, life, overrides } => self.hand_in(node, life, overrides),
+            SimEvent::AdoptionRequest { node, life, overrides } => {
+                self.hand_in(node, life, overrides)
+            }
             SimEvent::Offered { node, life, ledger } => self.offered(node, life, *ledger),
             SimEvent::Stored { node, life, ticket, keep } => {
                 if self.nodes[node].life == life {

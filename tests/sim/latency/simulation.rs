@@ -444,7 +444,7 @@ impl Simulation {
         let is_answered = ![TIMED_OUT, RequestOutcome::Abandoned].contains(&outcome);
         idle[target] += u32::from(is_answered);
         if is_answered {
-            attempt.witnessed(AffectedClient::new(job.id, 0));
+            attempt.set_client(AffectedClient::new(job.id, 0));
         }
         if let Some(head) = head {
             cell.body_done();

@@ -128,7 +128,7 @@ impl Counted {
     fn update(&self, service: &Service) -> RuleUpdate {
         let target = |pod: usize| {
             let traffic = TargetTraffic {
-                place: pod as u32,
+                number: pod as u32,
                 attempts: self.attempts[pod],
                 latencies: self.latencies[pod],
                 state: self.states[pod],

@@ -9,7 +9,7 @@ use tradewind_model::rule::Rule;
 use tradewind_routing::cache::settings::CacheFilter;
 
 use super::document::rules::Label;
-use super::document::traffic::{Cache, CacheFigures, CachedRule, Unstored};
+use super::document::traffic::{Cache, CacheStats, CachedRule, Unstored};
 use super::stats::{rate, rounded_share};
 
 const RULES_MAX: usize = 100;
@@ -30,7 +30,7 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
     rules.sort_by_key(|(_, rule)| Reverse((rule.requests.hidden_failures, rule.requests.total())));
     let rules = rules.into_iter().take(RULES_MAX).map(|(id, rule)| CachedRule {
         id: id.to_string(),
-        figures: stats(&rule.requests, seconds),
+        stats: stats(&rule.requests, seconds),
         unstored: rule.most_frequent_unstored().map(|(reason, count)| Unstored {
             reason: reason.to_owned(),
             share: part(count, &rule.requests),
@@ -39,7 +39,7 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
 
     let CacheSize { bytes, limit_bytes, entries } = size;
     let stats = stats(&sums.total, seconds);
-    Some(Cache { figures: stats, rules: rules.collect(), bytes, limit_bytes, entries })
+    Some(Cache { stats: stats, rules: rules.collect(), bytes, limit_bytes, entries })
 }
 
 /// The label of a rule or a site that has `cache` filters of its own.
@@ -59,10 +59,10 @@ pub(super) fn label(rule: &Rule) -> Option<Label> {
     Some(Label::with_text("cache", text.to_owned(), false))
 }
 
-fn stats(requests: &CacheRequests, seconds: f64) -> CacheFigures {
+fn stats(requests: &CacheRequests, seconds: f64) -> CacheStats {
     let has_requests = requests.total() > 0;
     let entry = |it: CacheResult| (it.as_str().to_owned(), part(requests.with(it), requests));
-    CacheFigures {
+    CacheStats {
         requests_per_second: rate(requests.total(), seconds),
         results: has_requests.then(|| CacheResult::ALL.into_iter().map(entry).collect()),
         hit_share: hit_share(requests),

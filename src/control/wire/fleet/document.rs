@@ -26,7 +26,7 @@ use self::nodes::{Detour, Distance, NodeEntry, RegionEntry};
 use self::problems::ProblemEntry;
 use self::rules::RuleEntry;
 use self::traffic::{
-    Cache, Figures, Flow, History, Refusal, RegionFlow, RegionTargets, TargetEntry,
+    Cache, Flow, History, Refusal, RegionFlow, RegionTargets, TargetEntry, TrafficStats,
 };
 use crate::wire::groups_proto::GroupRow;
 use crate::wire::purges::response::PurgeEntry;
@@ -45,7 +45,7 @@ pub struct FleetDocument {
     pub detached: Option<String>,
     pub position: LedgerPosition,
     pub window_ms: u64,
-    pub traffic: Figures,
+    pub traffic: TrafficStats,
     pub healthy: Option<bool>,
     /// `good`, `idle` if there is almost no traffic, or `warn` if rules refuse most requests.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -156,7 +156,7 @@ mod tests {
     fn fleet_document_tolerates_missing_and_unknown_keys() {
         let document = FleetDocument::deserialize(of_another_release()).unwrap();
         assert_eq!(document.nodes[0].state, "asleep");
-        assert_eq!(document.rules[0].figures.requests_per_second, Some(3.0));
+        assert_eq!(document.rules[0].stats.requests_per_second, Some(3.0));
         assert!(document.problems.is_empty());
     }
 

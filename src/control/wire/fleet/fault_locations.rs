@@ -9,7 +9,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 
 use super::document::rules::{Origin, Trait};
-use super::document::traffic::Figures;
+use super::document::traffic::TrafficStats;
 use super::facts::FleetFacts;
 use super::stats::{rounded_share, stats};
 
@@ -36,12 +36,12 @@ pub(super) fn origins(id: &RuleId, facts: &FleetFacts<'_>, seconds: f64) -> Vec<
 
 fn origin(node: Option<&NodeId>, region: &str, outcomes: &Outcomes, seconds: f64) -> Origin {
     let part = |symptom| Some(rounded_share(outcomes[symptom], outcomes.requests));
-    let stats = Figures {
+    let stats = TrafficStats {
         refused_share: part(Symptom::Refused),
         rejected_share: part(Symptom::Rejected),
         ..stats(outcomes.answered(), outcomes.unanswered(), &Latencies::default(), seconds)
     };
-    Origin { region: region.to_owned(), node: node.map(NodeId::to_string), figures: stats }
+    Origin { region: region.to_owned(), node: node.map(NodeId::to_string), stats: stats }
 }
 
 /// Lists what a rule's bad requests have in common. For each outcome, the traits that most nodes

@@ -3,7 +3,7 @@
 use prost::Message;
 use tradewind_engine::fleet::followers::{Follower, Followers};
 use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, node_state};
-use tradewind_engine::fleet::propagation::Spread;
+use tradewind_engine::fleet::propagation::CommitReach;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
@@ -50,8 +50,9 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
 
     proto::NodeStatus {
         fed_by: fed.map(|fed| fed.by.to_string()).unwrap_or_default(),
-        sighting: fed
-            .map(|fed| IndirectReport { age: now.since(fed.at), ..fed.sighting.clone() }.to_wire()),
+        sighting: fed.map(|fed| {
+            IndirectReport { age: now.since(fed.at), ..fed.indirect_report.clone() }.to_wire()
+        }),
         node: hello.node,
         region: hello.region,
         labels: hello.labels,
@@ -62,7 +63,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         last_seen_ms_ago: millis(now.since(follower.last_seen.unwrap_or_default())),
         report: report_message(follower, now),
         behind_ms: match fed {
-            Some(fed) if fed.sighting.position >= seen.head => 0,
+            Some(fed) if fed.indirect_report.position >= seen.head => 0,
             _ => millis(follower.behind(seen.head, now)),
         },
         state: condition.state.as_str().to_owned(),
@@ -157,8 +158,8 @@ pub fn propagation_response(
     // themselves.
     let unconfirmed = followers.iter().filter_map(|node| node.fed(seen.now));
     let unconfirmed = unconfirmed.filter(|fed| {
-        let reported = followers.propagation.active(&fed.sighting.node);
-        fed.sighting.position >= position && reported < Some(position)
+        let reported = followers.propagation.active(&fed.indirect_report.node);
+        fed.indirect_report.position >= position && reported < Some(position)
     });
 
     // Separate the connected nodes that reject a rule from the others.
@@ -178,7 +179,7 @@ pub fn propagation_response(
 
     // Find out which of the others have activated the commit, and how fast.
     let spread = followers.propagation.spread(position, willing.iter().copied());
-    let Spread { timed, reached, p50, p99, last, last_node, by_stream, by_peer } = spread;
+    let CommitReach { timed, reached, p50, p99, last, last_node, by_stream, by_peer } = spread;
     let waiting = willing.iter().filter(|node| reached.binary_search(node).is_err());
     let waiting: Vec<String> = waiting.map(ToString::to_string).collect();
 
@@ -193,7 +194,7 @@ pub fn propagation_response(
         by_stream,
         by_peer,
         rejected: count(connected.len() - willing.len()),
-        unconfirmed: unconfirmed.map(|fed| fed.sighting.node.to_string()).collect(),
+        unconfirmed: unconfirmed.map(|fed| fed.indirect_report.node.to_string()).collect(),
         unreached: count(waiting.len()),
         waiting,
         unreachable: shortened(

@@ -8,7 +8,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::reports::refusal::StatusClasses;
 
 use super::document::FleetDocument;
-use super::document::traffic::{Figures, History, Refusal};
+use super::document::traffic::{History, Refusal, TrafficStats};
 use super::stats::{is_failing, rate, rounded, rounded_share};
 
 const REASONS_MAX: usize = 50;
@@ -39,7 +39,7 @@ pub(super) fn traffic_tone(document: &FleetDocument) -> &'static str {
 }
 
 /// Adds `refusedShare` to stats that have a `failedShare`, if refusals were reported.
-pub(super) fn add_share(stats: &mut Figures, counts: Option<&RefusedShare>) {
+pub(super) fn add_share(stats: &mut TrafficStats, counts: Option<&RefusedShare>) {
     let share = counts.and_then(|counts| counts.share());
     if stats.failed_share.is_some() {
         stats.refused_share = share.map(|share| rounded(share, 1e5));
@@ -47,15 +47,15 @@ pub(super) fn add_share(stats: &mut Figures, counts: Option<&RefusedShare>) {
 }
 
 /// The stats of the requests that a site applied to; none if no node has reported any.
-pub(super) fn site_stats(sums: &RefusalSums, site: &RuleId, seconds: f64) -> Option<Figures> {
+pub(super) fn site_stats(sums: &RefusalSums, site: &RuleId, seconds: f64) -> Option<TrafficStats> {
     let requests = sums.sites.get(site).filter(|requests| requests.answered > 0)?;
     let part = |count| rounded_share(count, requests.answered);
-    Some(Figures {
+    Some(TrafficStats {
         requests_per_second: Some(rate(requests.answered, seconds)),
         failed_share: Some(part(requests.failed)),
         failing: is_failing(requests.failed, requests.answered),
         refused_share: Some(part(requests.refused)),
-        ..Figures::default()
+        ..TrafficStats::default()
     })
 }
 

@@ -21,7 +21,7 @@ use tradewind_rules::filters::delegation::Delegation;
 
 use super::document::events::RecentEvents;
 use super::document::rules::{Label, RedirectEntry, RuleEntry};
-use super::document::traffic::Figures;
+use super::document::traffic::TrafficStats;
 use super::facts::FleetFacts;
 use super::stats::{connections, rounded, rounded_share, stats};
 use super::targets::ListedTargets;
@@ -82,7 +82,7 @@ pub(super) fn rules(
         let site = refusals::site_stats(refusals, id, seconds);
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
         if let Some(site) = site {
-            stats = Figures { p99_ms: stats.p99_ms, ..site };
+            stats = TrafficStats { p99_ms: stats.p99_ms, ..site };
         }
 
         // Label the rule.
@@ -110,7 +110,7 @@ pub(super) fn rules(
         RuleEntry {
             version: version.get(),
             labels,
-            figures: stats,
+            stats: stats,
             connections,
             ..described(id, rule, facts, targets, seconds)
         }

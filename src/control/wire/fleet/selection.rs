@@ -214,11 +214,11 @@ impl FleetSelection {
     /// Sorts rules in the requested order, and applies the limit.
     pub(super) fn first_rules(&self, all: impl Iterator<Item = RuleEntry>) -> Vec<RuleEntry> {
         self.sort_and_limit(all, |rule| match self.order() {
-            "requests" => SortKey::Number(rule.figures.requests_per_second),
-            "failed" => SortKey::Number(rule.figures.failed_share),
-            "rejected" => SortKey::Number(rule.figures.rejected_share),
-            "refused" => SortKey::Number(rule.figures.refused_share),
-            "p99" => SortKey::Number(rule.figures.p99_ms),
+            "requests" => SortKey::Number(rule.stats.requests_per_second),
+            "failed" => SortKey::Number(rule.stats.failed_share),
+            "rejected" => SortKey::Number(rule.stats.rejected_share),
+            "refused" => SortKey::Number(rule.stats.refused_share),
+            "p99" => SortKey::Number(rule.stats.p99_ms),
             _ => SortKey::Text(&rule.id),
         })
     }

@@ -7,7 +7,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::traffic::{Requests, share};
 use tradewind_model::reports::tunnels::Tunnels;
 
-use super::document::traffic::{Figures, PassedConnections};
+use super::document::traffic::{PassedConnections, TrafficStats};
 use super::facts::FleetFacts;
 
 /// The minimum number of failures for an entry to be highlighted as failing.
@@ -21,11 +21,11 @@ pub(super) fn stats(
     abandoned: u64,
     latencies: &Latencies,
     seconds: f64,
-) -> Figures {
+) -> TrafficStats {
     let all = requests.answered.saturating_add(abandoned);
     let part = |count| rounded_share(count, all);
 
-    Figures {
+    TrafficStats {
         traffic_unknown: false,
         requests_per_second: Some(rate(all, seconds)),
         failed_share: (all > 0).then(|| part(requests.failed)),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tradewind_engine::problems::target_problems::{faults, hanging};
 use tradewind_engine::traffic::overview::{
-    Failure, Overview, TargetOverview, TargetState, troubled_rules,
+    Failure, Overview, TargetOverview, TargetState, failing_rules_by_target,
 };
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
@@ -94,7 +94,7 @@ fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
         )
     });
 
-    let failing_rules = troubled_rules(traffic, rules, now);
+    let failing_rules = failing_rules_by_target(traffic, rules, now);
     let faults = faults(overview, traffic, rules, now).into_iter().map(|(address, mut fault)| {
         // Name the rule if a shared target is ejected for just one. Each rule has its own health
         // checks, so the target may be fine for the others.
@@ -186,7 +186,7 @@ fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<
     }
 
     let is_detailed = facts.selection.is_detailed();
-    let mut failing_by_target = troubled_rules(facts.traffic, facts.rules, facts.now);
+    let mut failing_by_target = failing_rules_by_target(facts.traffic, facts.rules, facts.now);
     for (address, entry) in listed {
         let mut rules = Vec::from_iter(&users[address]);
         let failing_rules = failing_by_target.remove(*address).unwrap_or_default();

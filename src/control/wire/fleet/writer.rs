@@ -9,7 +9,7 @@ use tradewind_proto::convert::Field;
 
 use super::document::FleetDocument;
 use super::document::problems::ProblemEntry;
-use super::document::traffic::Figures;
+use super::document::traffic::TrafficStats;
 use super::facts::FleetFacts;
 use super::history::history;
 use super::selection::MAX_LISTED;
@@ -29,7 +29,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let mut totals = stats(overview.requests, abandoned, &overview.latencies, seconds);
     refusals::add_share(&mut totals, Some(&overview.refusals.total));
     if traffic.nodes(now).next().is_none() {
-        totals = Figures::default();
+        totals = TrafficStats::default();
     }
 
     let regions = nodes::regions(&facts, &unanswered.regions, seconds);
@@ -40,9 +40,9 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         at: facts.wall.0,
         position: position.to_wire(),
         window_ms: millis(overview.covered),
-        traffic: Figures {
+        traffic: TrafficStats {
             traffic_unknown: !regions.is_empty()
-                && regions.iter().all(|it| it.figures.traffic_unknown),
+                && regions.iter().all(|it| it.stats.traffic_unknown),
             ..totals
         },
         healthy: Some(errors.count() == 0),

@@ -28,7 +28,9 @@ pub fn follow_requests(said: &FromNode) -> Vec<proto::FollowRequest> {
     let kinds = match said {
         FromNode::Hello(hello) => vec![Kind::Hello((&**hello).into())],
         FromNode::Report(report) => vec![Kind::Report(report.to_wire())],
-        FromNode::HandIn(overrides) => hand_ins(overrides).map(Kind::HandIn).collect(),
+        FromNode::AdoptionRequest(overrides) => {
+            adoption_requests(overrides).map(Kind::AdoptionRequest).collect()
+        }
         FromNode::Ledger(delta) => delta_to_parts(delta)
             .map(|part| Kind::Ledger(proto::LedgerAnswer { part: Some(part) }))
             .collect(),
@@ -139,7 +141,7 @@ pub struct NodeReader {
     assembly: DeltaAssembly,
     /// The overrides (rules written at a node) received so far, while the node hands in a list that
     /// spans several messages.
-    handed_in: Vec<Override>,
+    submitted: Vec<Override>,
 }
 
 /// Decodes the messages that an orchestrator sends on one stream.
@@ -159,17 +161,17 @@ impl NodeReader {
             Some(Kind::Report(report)) => {
                 FromNode::Report(Box::new(Field::from_wire(report, "report")?))
             }
-            Some(Kind::HandIn(hand_in)) => {
-                let count = self.handed_in.len() + hand_in.overrides.len();
+            Some(Kind::AdoptionRequest(request)) => {
+                let count = self.submitted.len() + request.overrides.len();
                 field::at_most(count, limits::OVERRIDES, "overrides")?;
-                for offered in &hand_in.overrides {
-                    self.handed_in.push(Override::try_from(offered)?);
+                for offered in &request.overrides {
+                    self.submitted.push(Override::try_from(offered)?);
                 }
 
-                if hand_in.continued {
+                if request.continued {
                     return Ok(None);
                 }
-                FromNode::HandIn(std::mem::take(&mut self.handed_in))
+                FromNode::AdoptionRequest(std::mem::take(&mut self.submitted))
             }
             Some(Kind::Ledger(answer)) => {
                 let part = field::required(answer.part.as_ref(), "part")?;
@@ -232,7 +234,7 @@ impl OrchestratorReader {
 
 /// Splits overrides into messages of at most `limits::FRAME_BYTES`. A larger override gets a
 /// message of its own.
-fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ {
+fn adoption_requests(overrides: &[Override]) -> impl Iterator<Item = proto::AdoptionRequest> + '_ {
     let mut rest = overrides;
     let mut begun = false;
     let belong_together = overrides.iter().any(|offered| !offered.requires.is_empty());
@@ -252,7 +254,7 @@ fn hand_ins(overrides: &[Override]) -> impl Iterator<Item = proto::HandIn> + '_ 
         let (some, after) = rest.split_at(fitting.count().max(1).min(rest.len()));
         rest = after;
 
-        Some(proto::HandIn {
+        Some(proto::AdoptionRequest {
             overrides: some.iter().map(proto::Override::from).collect(),
             continued: belong_together && !rest.is_empty(),
         })

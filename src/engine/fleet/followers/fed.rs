@@ -10,7 +10,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{Path, RejectedRule, Report};
-use tradewind_model::protocol::report_details::{IndirectReport, NodeLinks, SIGHTING_TTL};
+use tradewind_model::protocol::report_details::{INDIRECT_REPORT_TTL, IndirectReport, NodeLinks};
 use tradewind_model::rule::ports::NamedPort;
 
 use super::{Follower, Followers};
@@ -22,7 +22,7 @@ pub struct Fed {
     /// The node that forwarded the indirect report.
     pub by: NodeId,
     /// The indirect report as it was received.
-    pub sighting: IndirectReport,
+    pub indirect_report: IndirectReport,
     /// When the reported node announced this state.
     pub at: Moment,
     /// When the node was first reported at this position while a newer position existed.
@@ -32,7 +32,7 @@ pub struct Fed {
 impl Fed {
     /// Whether the indirect report includes the list of rules that the node rejects.
     pub fn is_confirmed(&self) -> bool {
-        self.sighting.rejected.is_some()
+        self.indirect_report.rejected.is_some()
     }
 
     /// Whether the node stays behind although it is in contact with its neighbours.
@@ -51,28 +51,29 @@ impl Followers {
         now: Moment,
     ) {
         // Keep the newest indirect report about each node.
-        for sighting in reports.into_iter().filter(|it| it.position <= head) {
-            let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
-            let at = now - sighting.age;
-            let position = sighting.position;
+        for indirect_report in reports.into_iter().filter(|it| it.position <= head) {
+            let Some(follower) = self.known.get_mut(&indirect_report.node) else { continue };
+            let at = now - indirect_report.age;
+            let position = indirect_report.position;
 
             // Ignore an indirect report that is older than the stored one. Reports from neighbours
             // can be delayed.
-            let held = follower.sighted.as_ref().filter(|held| now.since(held.at) < SIGHTING_TTL);
-            if held.is_some_and(|held| (held.sighting.position, held.at) > (position, at)) {
+            let held =
+                follower.indirect.as_ref().filter(|held| now.since(held.at) < INDIRECT_REPORT_TTL);
+            if held.is_some_and(|held| (held.indirect_report.position, held.at) > (position, at)) {
                 continue;
             }
 
             // Track how long the node has been stuck at an outdated position.
             let since = held
-                .filter(|held| held.sighting.position == position)
+                .filter(|held| held.indirect_report.position == position)
                 .and_then(|held| held.behind_since);
             let behind_since = (position < head).then(|| since.unwrap_or(now));
 
-            if sighting.rejected.is_some() {
-                self.propagation.reported(&sighting.node, position, Path::Peer, now);
+            if indirect_report.rejected.is_some() {
+                self.propagation.reported(&indirect_report.node, position, Path::Peer, now);
             }
-            follower.sighted = Some(Fed { by: node.clone(), sighting, at, behind_since });
+            follower.indirect = Some(Fed { by: node.clone(), indirect_report, at, behind_since });
         }
     }
 }
@@ -93,7 +94,7 @@ impl Follower {
     /// Returns a neighbour's fresh indirect report about the node, if that is newer than the node's
     /// own reports.
     pub fn fed(&self, now: Moment) -> Option<&Fed> {
-        self.newer_indirect_report().filter(|fed| now.since(fed.at) < SIGHTING_TTL)
+        self.newer_indirect_report().filter(|fed| now.since(fed.at) < INDIRECT_REPORT_TTL)
     }
 
     /// Whether the node can be expected to confirm commits, on its own stream or through
@@ -104,13 +105,16 @@ impl Follower {
 
     /// The node's last known position.
     pub fn position(&self) -> Option<Position> {
-        self.newer_indirect_report().map(|fed| fed.sighting.position).or(self.reported_position())
+        self.newer_indirect_report()
+            .map(|fed| fed.indirect_report.position)
+            .or(self.reported_position())
     }
 
     /// The rules that the node is last known to reject.
     pub fn rejected(&self) -> &[RejectedRule] {
-        let sighted = self.newer_indirect_report().and_then(|fed| fed.sighting.rejected.as_deref());
-        sighted.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
+        let indirect =
+            self.newer_indirect_report().and_then(|fed| fed.indirect_report.rejected.as_deref());
+        indirect.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
     }
 
     /// Whether the node stays drained after a restart. `None` until the node has reported that.
@@ -140,10 +144,10 @@ impl Follower {
     }
 
     fn newer_indirect_report(&self) -> Option<&Fed> {
-        self.sighted.as_ref().filter(|fed| {
+        self.indirect.as_ref().filter(|fed| {
             let has_missed_report =
                 self.last_seen.is_none_or(|seen| fed.at.since(seen) > 2 * TIMES.pace.report);
-            let is_ahead = Some(fed.sighting.position) > self.reported_position();
+            let is_ahead = Some(fed.indirect_report.position) > self.reported_position();
             // A node replaces a stream that lags, so the end of that stream does not mean a crash.
             let reconnects = self.stream.is_none() && self.lags_since.is_some();
             has_missed_report || (is_ahead || reconnects) && fed.is_confirmed() && !self.shut_down

@@ -10,7 +10,7 @@ use crate::detector::harm::{Harm, MIN_DURATION, MISSED_GAPS};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Urgency};
 use crate::fleet::problem_kind::ProblemKind;
-use crate::problems::lost_visitors::ended_nodes::{ClientsFate, fate};
+use crate::problems::lost_clients::ended_nodes::{ClientsFate, fate};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
 

@@ -8,7 +8,7 @@ use tradewind_model::moment::Moment;
 
 use super::RegionFacts;
 use crate::traffic::medians::{Median, is_slow};
-use crate::traffic::rule_target::TargetPlace;
+use crate::traffic::rule_target::RuleTargetKey;
 use crate::traffic::window::WINDOW;
 
 impl RegionFacts<'_> {
@@ -49,8 +49,8 @@ impl RegionFacts<'_> {
 
         let targets = rule.targets().iter().enumerate().filter(|(_, it)| !it.region.is_empty());
         Vec::from_iter(targets.filter_map(|(index, target)| {
-            let place = rule.place_of(index);
-            let key = TargetPlace { rule: id.clone(), version: Some(*version), place };
+            let number = rule.number_of(index);
+            let key = RuleTargetKey { rule: id.clone(), version: Some(*version), number };
             let medians = self.traffic.rule_target(&key)?.medians.iter().map(|(_, it)| it);
             let closest = medians.min_by(|one, other| one.usual_ms.total_cmp(&other.usual_ms))?;
             Some((target.region.as_str(), closest))

@@ -18,7 +18,7 @@ use tradewind_model::samples::{forwarding, hello, id, s, with_details};
 use crate::fleet::followers::Followers;
 use crate::fleet::problem::Finding;
 use crate::problems::assessment::presentation::{headline, shown};
-use crate::problems::lost_visitors::ended_nodes::{stopped_node_problem, stranded_by_shutdown};
+use crate::problems::lost_clients::ended_nodes::{stopped_node_problem, stranded_by_shutdown};
 use crate::problems::traffic_problems::traffic_problems;
 use crate::refusals::changes::{PastVersion, Versions};
 use crate::traffic::fleet_traffic::FleetTraffic;
@@ -127,25 +127,25 @@ fn node(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()
 }
 
-fn answering(place: u32, ms: u64) -> TargetTraffic {
-    responses(place, ms, 10)
+fn answering(number: u32, ms: u64) -> TargetTraffic {
+    responses(number, ms, 10)
 }
 
-fn answering_once(place: u32, ms: u64) -> TargetTraffic {
-    responses(place, ms, 1)
+fn answering_once(number: u32, ms: u64) -> TargetTraffic {
+    responses(number, ms, 1)
 }
 
-fn responses(place: u32, ms: u64, succeeded: u64) -> TargetTraffic {
+fn responses(number: u32, ms: u64, succeeded: u64) -> TargetTraffic {
     let mut latencies = Latencies::default();
     latencies.add(Latencies::bucket(Duration::from_millis(ms)), succeeded);
     let attempts = Attempts { succeeded, ..Attempts::default() };
-    TargetTraffic { place, attempts, latencies, state: TargetCondition::Used }
+    TargetTraffic { number, attempts, latencies, state: TargetCondition::Used }
 }
 
 fn refusing() -> TargetTraffic {
     let attempts = Attempts { unconnected: 10, ..Attempts::default() };
     TargetTraffic {
-        place: 0,
+        number: 0,
         attempts,
         latencies: Latencies::default(),
         state: TargetCondition::Ejected,

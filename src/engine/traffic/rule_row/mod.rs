@@ -19,7 +19,7 @@ use super::arrival::{ReceivedSummary, RegionIndex};
 use super::cache_stats::RuleCacheSums;
 use super::cookie_stats::CookieSums;
 use super::flows::{FlowCounts, Flows};
-use super::rule_target::{RuleTarget, TargetPlace};
+use super::rule_target::{RuleTarget, RuleTargetKey};
 use super::rule_watch::RuleWatch;
 use super::window::{Recent, SlidingWindow, recent_seconds, step};
 use crate::detector::{Detector, Norm, second};
@@ -74,7 +74,7 @@ pub(crate) struct RuleSecond {
 pub(super) struct FlowKey {
     pub(super) region: RegionIndex,
     pub(super) version: Option<Version>,
-    pub(super) place: u32,
+    pub(super) number: u32,
 }
 
 /// The requests of one rule at all nodes.
@@ -153,8 +153,8 @@ impl RuleRow {
         self.watch.get_or_insert_with(|| Box::new(RuleWatch::new(second)))
     }
 
-    pub(super) fn target(&self, version: Option<Version>, place: u32) -> Option<&RuleTarget> {
-        Some(&self.targets[self.position(version, place).ok()?])
+    pub(super) fn target(&self, version: Option<Version>, number: u32) -> Option<&RuleTarget> {
+        Some(&self.targets[self.position(version, number).ok()?])
     }
 
     /// The requests of the last seconds, if a summary had the rule's traffic.
@@ -229,7 +229,8 @@ impl RuleRow {
             second.failed_with = new.failed_with;
         }
         for target in &new.targets {
-            let key = FlowKey { region: arrival.region, version: new.version, place: target.place };
+            let key =
+                FlowKey { region: arrival.region, version: new.version, number: target.number };
             second.flows.add(key, target.attempts, &target.latencies);
         }
 
@@ -270,7 +271,7 @@ impl RuleRow {
             if let Some(outcomes) = outcomes
                 && new.attempts.succeeded > 0
             {
-                let rejected = outcomes.rejected_at.iter().find(|(index, _)| *index == new.place);
+                let rejected = outcomes.rejected_at.iter().find(|(index, _)| *index == new.number);
                 let rejected = rejected.map_or(0, |(_, count)| *count);
                 let detector = target.rejections.get_or_insert_with(|| Detector::new(Norm::Rare));
                 detector.count(arrival.second, new.attempts.succeeded, rejected);
@@ -315,8 +316,8 @@ impl RuleRow {
             }
 
             for of_target in of_region.chunk_by(|one, other| one.0 == other.0) {
-                let FlowKey { version, place, .. } = of_target[0].0;
-                if let Ok(index) = self.position(version, place)
+                let FlowKey { version, number, .. } = of_target[0].0;
+                if let Ok(index) = self.position(version, number)
                     && let Some((last_ms, requests)) = median_ms(of_target)
                 {
                     self.targets[index].medians.follow(region, last_ms, requests, now);
@@ -332,7 +333,7 @@ impl RuleRow {
         target: &TargetTraffic,
         now: Moment,
     ) -> Option<&mut RuleTarget> {
-        let index = match self.position(rule.version, target.place) {
+        let index = match self.position(rule.version, target.number) {
             Ok(index) => index,
             Err(_)
                 if self.targets.len() >= MAX_TARGETS && target.state == TargetCondition::Used =>
@@ -342,15 +343,16 @@ impl RuleRow {
             Err(_) if self.targets.len() >= 2 * MAX_TARGETS => return None,
             Err(index) => {
                 self.targets.reserve_exact(1);
-                self.targets.insert(index, RuleTarget::new(TargetPlace::of(id, rule, target), now));
+                self.targets
+                    .insert(index, RuleTarget::new(RuleTargetKey::of(id, rule, target), now));
                 index
             }
         };
         Some(&mut self.targets[index])
     }
 
-    fn position(&self, version: Option<Version>, place: u32) -> Result<usize, usize> {
-        self.targets.binary_search_by_key(&(version, place), |it| (it.key.version, it.key.place))
+    fn position(&self, version: Option<Version>, number: u32) -> Result<usize, usize> {
+        self.targets.binary_search_by_key(&(version, number), |it| (it.key.version, it.key.number))
     }
 }
 

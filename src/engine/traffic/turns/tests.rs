@@ -31,7 +31,7 @@ fn update(rule: &str, requests: u64, ms: u64) -> (RuleId, RuleUpdate) {
     let mut latencies = Latencies::default();
     latencies.add(Latencies::bucket(Duration::from_millis(ms)), requests);
     let attempts = Attempts { succeeded: requests, ..Attempts::default() };
-    let target = TargetTraffic { place: 0, attempts, latencies, state: TargetCondition::Used };
+    let target = TargetTraffic { number: 0, attempts, latencies, state: TargetCondition::Used };
     let update = RuleUpdate {
         outcomes: RuleOutcomes {
             outcomes: Outcomes::from_counts(&[requests]),
@@ -109,9 +109,9 @@ fn all_dead_targets_are_reported_despite_summary_size_limit() {
     let dead = |number| {
         let (id, mut idle) = update(&format!("dead-{number}"), 0, 0);
         let (address, target) = idle.targets.remove(0);
-        let places = 0..if number == 0 { 21 } else { 1 };
-        idle.targets.extend(places.map(|place| {
-            (address.clone(), TargetTraffic { place, state: TargetCondition::Down, ..target })
+        let numbers = 0..if number == 0 { 21 } else { 1 };
+        idle.targets.extend(numbers.map(|number| {
+            (address.clone(), TargetTraffic { number, state: TargetCondition::Down, ..target })
         }));
         (id, idle)
     };

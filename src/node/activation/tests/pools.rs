@@ -102,7 +102,7 @@ fn pool_change_recompiles_only_dependent_rules() {
     assert_eq!(before.version, after.version);
     assert!(Arc::ptr_eq(&before.stats, &after.stats) && Arc::ptr_eq(&before.policy, &after.policy));
     assert!(Arc::ptr_eq(&before.upstreams[1].known, &after.upstreams[0].known));
-    assert_eq!(shop.joined().place_of(1), node.route("shop").joined().place_of(0));
+    assert_eq!(shop.joined().number_of(1), node.route("shop").joined().number_of(0));
     assert_eq!(node.routes().len(), 3, "pools are no routes");
 
     node.write("shop", "respond: {}");
@@ -174,7 +174,7 @@ fn rollout_stats_keep_responses_of_removed_targets() {
             exchanges.responded(Duration::from_millis(5));
         }
     }
-    assert_eq!(node.route("shop").observed().figures.latencies.0.iter().sum::<u64>(), 6);
+    assert_eq!(node.route("shop").observed().stats.latencies.0.iter().sum::<u64>(), 6);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{NodeReader, follow_frames};
-use tradewind_engine::commits::recovery::{Offer, offered_ledger};
+use tradewind_engine::commits::recovery::{OfferedLedger, offered_ledger};
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_engine::fleet::node_state::longest_silence;
 use tradewind_model::ids::NodeId;
@@ -58,7 +58,7 @@ impl NodeStream {
                         continue;
                     };
 
-                    if let FromNode::HandIn(overrides) = received {
+                    if let FromNode::AdoptionRequest(overrides) = received {
                         if waiting.len() + overrides.len() > limits::OVERRIDES {
                             return Err(Status::resource_exhausted("too many pending rule overrides"));
                         }
@@ -110,7 +110,7 @@ impl NodeStream {
         match message {
             FromNode::Hello(_) => Err(Status::invalid_argument("duplicate hello message")),
             // The receiving loop collects overrides itself.
-            FromNode::HandIn(_) => Ok(()),
+            FromNode::AdoptionRequest(_) => Ok(()),
             FromNode::Report(report) => {
                 self.purge_positions.send_replace(Some(report.purges.clone()));
                 record_report(&self.shared, &self.node, self.stream, *report);
@@ -152,8 +152,8 @@ impl NodeStream {
         let Some(asked) = self.fetching().take() else { return Ok(()) };
         let moved_on = *ledger.head() != asked;
         self.shared.fleet.fetches.arrived(&asked);
-        let offer = Box::new(Offer { from: Some(self.node.clone()), ledger });
-        notify_driver(&self.shared.records, DriverCommand::Offer(offer, asked)).await;
+        let offer = Box::new(OfferedLedger { from: Some(self.node.clone()), ledger });
+        notify_driver(&self.shared.records, DriverCommand::OfferedLedger(offer, asked)).await;
 
         // Close the stream if the node's ledger has changed since its hello. The sending loop would
         // otherwise start from an outdated head.
@@ -198,8 +198,11 @@ impl NodeStream {
 
         // Have the driver adopt the rest.
         if !allowed.is_empty() {
-            let adopted =
-                self.shared.records.ask(|reply| DriverCommand::HandIn(allowed, reply)).await;
+            let adopted = self
+                .shared
+                .records
+                .ask(|reply| DriverCommand::AdoptionRequest(allowed, reply))
+                .await;
             // If the driver has decided nothing, close the stream so that the node submits its
             // overrides again.
             let adopted = adopted.map_err(|_| {

@@ -43,8 +43,8 @@ impl DelegatedRequests {
             symptoms: self.symptoms.each_ref().map(|count| count.load(Relaxed)),
         };
         let mut own = ObservedTraffic { outcomes, ..ObservedTraffic::default() };
-        own.figures.requests = outcomes.answered();
-        self.exchanges.add_to(&mut own.figures);
+        own.stats.requests = outcomes.answered();
+        self.exchanges.add_to(&mut own.stats);
         traffic.add(&own);
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::responses::{PLACES, Responses};
-use tradewind_model::reports::traffic::Figures;
+use tradewind_model::reports::traffic::RequestStats;
 
 /// The latencies, byte counts and response classes of one target of a rule.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Default for Exchanges {
 
 impl Exchanges {
     /// Adds the target's latencies and response counts to `stats`.
-    pub fn add_to(&self, stats: &mut Figures) {
+    pub fn add_to(&self, stats: &mut RequestStats) {
         stats.latencies += &self.latencies();
         stats.responses += &self.responses();
     }

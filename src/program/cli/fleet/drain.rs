@@ -142,7 +142,7 @@ pub(super) async fn status(
 
     let document: FleetDocument = read(&client.fleet_document().await?)?;
     let rows = document.regions.into_iter().filter_map(|region| {
-        let requests_per_second = region.figures.requests_per_second;
+        let requests_per_second = region.stats.requests_per_second;
         Some(DrainStatus { drained: region.drained?, region: region.name, requests_per_second })
     });
     Ok(rows.collect())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use tradewind_control::wire::fleet::document::FleetDocument;
-use tradewind_control::wire::fleet::document::traffic::{Figures, TargetEntry};
+use tradewind_control::wire::fleet::document::traffic::{TargetEntry, TrafficStats};
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
 use tradewind_model::reports::cache_traffic::CacheResult;
 
@@ -80,7 +80,7 @@ fn narrow_to_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocum
     }
 
     FleetDocument {
-        traffic: rules.first().map(|rule| rule.figures.clone()).unwrap_or_default(),
+        traffic: rules.first().map(|rule| rule.stats.clone()).unwrap_or_default(),
         at,
         window_ms,
         detached,
@@ -127,7 +127,7 @@ fn text(document: &FleetDocument) -> String {
     text
 }
 
-fn traffic_summary(traffic: &Figures) -> String {
+fn traffic_summary(traffic: &TrafficStats) -> String {
     if traffic.traffic_unknown {
         return "no traffic data: no nodes are reporting stats".to_owned();
     }
@@ -149,7 +149,7 @@ fn traffic_summary(traffic: &Figures) -> String {
     )
 }
 
-fn stats_cells(stats: &Figures) -> Vec<String> {
+fn stats_cells(stats: &TrafficStats) -> Vec<String> {
     if stats.traffic_unknown {
         return ["unknown", "-", "-", "-", "-", "-"].map(str::to_owned).into();
     }
@@ -167,7 +167,7 @@ fn stats_cells(stats: &Figures) -> Vec<String> {
 fn region_rows(document: &FleetDocument) -> Vec<Vec<String>> {
     let rows = document.regions.iter().map(|region| {
         let nodes = [region.name.clone(), region.nodes.to_string()];
-        [nodes.to_vec(), stats_cells(&region.figures)].concat()
+        [nodes.to_vec(), stats_cells(&region.stats)].concat()
     });
     rows.collect()
 }
@@ -190,7 +190,7 @@ fn target_rows(document: &FleetDocument) -> Vec<Vec<String>> {
 fn rule_rows(document: &FleetDocument) -> Vec<Vec<String>> {
     let rows = document.rules.iter().take(MAX_ROWS).map(|rule| {
         let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
-            stats_cells(&rule.figures).try_into().unwrap_or_default();
+            stats_cells(&rule.stats).try_into().unwrap_or_default();
         vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
     });
     rows.collect()
@@ -213,12 +213,12 @@ fn cache_rows(document: &FleetDocument) -> Vec<Vec<String>> {
             Some(it) => format!("{} {}", percent(Some(it.share)), one_line(&it.reason)),
             None => "-".to_owned(),
         };
-        let results = rule.figures.results.as_ref();
+        let results = rule.stats.results.as_ref();
 
         vec![
             rule.id.clone(),
-            number(Some(rule.figures.requests_per_second)),
-            percent(rule.figures.hit_share),
+            number(Some(rule.stats.requests_per_second)),
+            percent(rule.stats.hit_share),
             percent(results.and_then(|shares| shares.get(CacheResult::Stale.as_str()).copied())),
             unstored,
         ]

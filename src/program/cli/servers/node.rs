@@ -203,7 +203,7 @@ pub(super) async fn serve(
             () = leaving.cancelled() => {
                 // A new process has taken over. Extend systemd's timeout to cover the drain,
                 // because a unit's `ExecReload` may wait for this process to exit.
-                let time = pace.hand_over.saturating_mul(2);
+                let time = pace.hot_restart.saturating_mul(2);
                 service::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
             }
         }
@@ -285,7 +285,7 @@ pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, Command
     Ok(DrainPace {
         delay: parse("--drain-delay", &arguments.common.drain_delay)?,
         shutdown: timeout("15s")?,
-        hand_over: timeout("5m")?,
+        hot_restart: timeout("5m")?,
     })
 }
 

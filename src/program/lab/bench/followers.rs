@@ -319,14 +319,14 @@ fn summary(
 
         all.total.add(requests);
         all.latencies += &latencies;
-        let place = (region % TARGETS_PER_RULE) as u32;
+        let number = (region % TARGETS_PER_RULE) as u32;
         let state = TargetCondition::Used;
         let id = RuleId::parse(&format!("service-{rule}")).expect("digits and letters are an id");
         let traffic = RuleTraffic {
             version: Version::new(1),
             requests,
             failed_with: 0,
-            targets: vec![TargetTraffic { place, attempts, latencies, state }],
+            targets: vec![TargetTraffic { number, attempts, latencies, state }],
         };
         let outcomes =
             RuleOutcomes { outcomes: requests.into(), ended: answered, ..RuleOutcomes::default() };

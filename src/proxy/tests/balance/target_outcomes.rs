@@ -225,7 +225,7 @@ fn grpc_status_is_counted_once_from_headers_or_trailers() {
         }
     });
 
-    let outcomes = || proxy.state.figures(&id("one")).outcomes;
+    let outcomes = || proxy.state.stats(&id("one")).outcomes;
     crate::tests::test_proxy::eventually("all are counted", || {
         outcomes() == Outcomes::from_counts(&[6, 2, 3])
     });

@@ -94,7 +94,7 @@ impl CachingProxy {
 
     /// The requests of the rule as a rollout counts them.
     pub(super) fn rollout_stats(&self) -> Requests {
-        self.inner.state.figures(&RuleId::parse("one").unwrap()).figures.requests
+        self.inner.state.stats(&RuleId::parse("one").unwrap()).stats.requests
     }
 }
 

@@ -97,7 +97,7 @@ fn idle_connection_is_closed_after_hot_restart_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn hot_restart_has_longer_grace_period_than_shutdown() {
     let longer = Bounds::default().hot_restart_grace;
-    for (cause, grace) in [(DrainCause::HandOver, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
+    for (cause, grace) in [(DrainCause::HotRestart, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
         let (phase, watched) = watch::channel(TrafficPhase::Serving);
         let signal = DrainSignal::with_hot_restart_grace(watched, longer);
         let begun = Instant::now();

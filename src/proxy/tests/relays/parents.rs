@@ -156,9 +156,9 @@ fn parent_cache_hit_is_excluded_from_target_stats() {
         let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
         let cell = &route.payload.upstreams[0].known.cell;
         assert_eq!(cell.in_flight(), 0);
-        let figures = route.observed().figures;
+        let stats = route.observed().stats;
         let is_counted =
-            figures.latencies != Default::default() || figures.responses != Default::default();
+            stats.latencies != Default::default() || stats.responses != Default::default();
         (cell.is_sampled(node.proxy.clock.now()), is_counted)
     });
 

@@ -30,7 +30,7 @@ impl SharedTarget {
         let (cell, rule) = (self.cell(0), &self.rules[0]);
         let mut attempt = cell.begin(rule, None, self.now);
         self.now = self.now + ms(10.0);
-        client.into_iter().for_each(|client| attempt.witnessed(AffectedClient::new(client, 7)));
+        client.into_iter().for_each(|client| attempt.set_client(AffectedClient::new(client, 7)));
         if has_good_head {
             cell.respond(&mut attempt, self.now, rule);
         }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::NodeLinks;
 
-use super::traffic::Figures;
+use super::traffic::TrafficStats;
 
 /// One node.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -143,7 +143,7 @@ pub struct RegionEntry {
     /// How many neighbours its nodes have in each region.
     pub links: BTreeMap<String, usize>,
     #[serde(flatten)]
-    pub figures: Figures,
+    pub stats: TrafficStats,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drained: Option<Drained>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::events::RecentEvents;
-use super::traffic::{Figures, PassedConnections};
+use super::traffic::{PassedConnections, TrafficStats};
 
 /// One rule or site.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -20,7 +20,7 @@ pub struct RuleEntry {
     pub targets: Vec<usize>,
     pub labels: Vec<Label>,
     #[serde(flatten)]
-    pub figures: Figures,
+    pub stats: TrafficStats,
     pub sites: Vec<String>,
     pub protection: Vec<FilterEntry>,
     /// All filters in the order in which they are applied. Present only when a single rule is
@@ -72,7 +72,7 @@ pub struct Origin {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     #[serde(flatten)]
-    pub figures: Figures,
+    pub stats: TrafficStats,
 }
 
 /// A value shared by most requests with the same outcome on some node.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 /// Recent request stats for the fleet, a region or a rule.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Figures {
+#[schemars(rename = "Figures")]
+pub struct TrafficStats {
     /// True if none of the nodes reports its traffic, in which case zero values are not meaningful.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub traffic_unknown: bool,
@@ -199,7 +200,7 @@ pub struct Refusal {
 #[serde(default, rename_all = "camelCase")]
 pub struct Cache {
     #[serde(flatten)]
-    pub figures: CacheFigures,
+    pub stats: CacheStats,
     pub rules: Vec<CachedRule>,
     pub bytes: u64,
     pub limit_bytes: u64,
@@ -212,7 +213,7 @@ pub struct Cache {
 pub struct CachedRule {
     pub id: String,
     #[serde(flatten)]
-    pub figures: CacheFigures,
+    pub stats: CacheStats,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unstored: Option<Unstored>,
 }
@@ -220,7 +221,7 @@ pub struct CachedRule {
 /// The requests that a cache has handled.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-pub struct CacheFigures {
+pub struct CacheStats {
     pub requests_per_second: f64,
     /// The share of each `CacheResult`.
     #[serde(skip_serializing_if = "Option::is_none")]

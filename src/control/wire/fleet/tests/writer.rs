@@ -51,8 +51,8 @@ fn rules() -> Rules {
 fn summary(failed: u64) -> TrafficSummary {
     let mut latencies = Latencies::default();
     latencies.add(Latencies::bucket(Duration::from_millis(10)), 100 - failed);
-    let target = |place, succeeded, unconnected| TargetTraffic {
-        place,
+    let target = |number, succeeded, unconnected| TargetTraffic {
+        number,
         attempts: Attempts { succeeded, unconnected, ..Attempts::default() },
         latencies,
         state: if succeeded == 0 { TargetCondition::Ejected } else { TargetCondition::Used },

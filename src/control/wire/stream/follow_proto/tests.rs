@@ -72,8 +72,11 @@ fn node_stream_messages_round_trip() {
         FromNode::Hello(Box::new(hello())),
         FromNode::Hello(Box::new(bare)),
         FromNode::Report(Box::new(report())),
-        FromNode::HandIn(vec![samples::override_of(None), samples::override_of(Some(b"x"))]),
-        FromNode::HandIn(Vec::new()),
+        FromNode::AdoptionRequest(vec![
+            samples::override_of(None),
+            samples::override_of(Some(b"x")),
+        ]),
+        FromNode::AdoptionRequest(Vec::new()),
         FromNode::Ledger(large()),
         FromNode::Goodbye,
     ];
@@ -160,14 +163,14 @@ fn long_lists_are_split_across_messages() {
     let overrides: Vec<Override> = [700_000, 700_000, 10, 20, 1 << 20, 1]
         .map(|size| samples::override_of(Some(&vec![0; size])))
         .into();
-    let messages = follow_requests(&FromNode::HandIn(overrides.clone()));
+    let messages = follow_requests(&FromNode::AdoptionRequest(overrides.clone()));
     assert_eq!(messages.len(), 4);
     let mut reader = NodeReader::default();
     let mut heard = Vec::new();
     for message in &messages {
         assert!(message.encoded_len() <= limits::FRAME_BYTES + limits::FRAME_SLACK);
         match reader.push(message) {
-            Ok(Some(FromNode::HandIn(some))) => heard.extend(some),
+            Ok(Some(FromNode::AdoptionRequest(some))) => heard.extend(some),
             other => panic!("{other:?}"),
         }
     }
@@ -251,7 +254,7 @@ proptest! {
 fn dependent_overrides_are_delivered_together() {
     let large = samples::override_of(Some(&vec![7; limits::FRAME_BYTES / 2]));
     let rule = Override { requires: vec![large.mark()], ..large.clone() };
-    let said = FromNode::HandIn(vec![rule, large.clone(), large]);
+    let said = FromNode::AdoptionRequest(vec![rule, large.clone(), large]);
     let mut reader = NodeReader::default();
     let read: Vec<_> = follow_requests(&said).iter().map(|one| reader.push(one).unwrap()).collect();
     assert!(read == [None, None, Some(said)]);

@@ -27,9 +27,9 @@ use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProble
 use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::RuleCounts;
-use tradewind_model::reports::summary::{NodeDetails, RolloutFigures, RuleSummary, TrafficSummary};
+use tradewind_model::reports::summary::{NodeDetails, RolloutStats, RuleSummary, TrafficSummary};
 use tradewind_model::reports::traffic::{
-    Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
+    Attempts, RefusedClient, RequestStats, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::samples;
@@ -38,12 +38,12 @@ use tradewind_proto::convert::Field;
 
 use super::*;
 
-fn target(place: u32) -> TargetTraffic {
+fn target(number: u32) -> TargetTraffic {
     let mut latencies = Latencies::default();
     latencies.add(3, 17);
     latencies.add(9, 2);
     let attempts = Attempts { succeeded: 19, failed: 1, unconnected: 2, timed_out: 3 };
-    TargetTraffic { place, attempts, latencies, state: TargetCondition::Ejected }
+    TargetTraffic { number, attempts, latencies, state: TargetCondition::Ejected }
 }
 
 fn refused() -> RefusedClient {
@@ -126,16 +126,16 @@ fn auth_problems_do_not_crowd_rules_out_of_summary() {
     assert!(received.auth_problems.len() > 5);
 }
 
-fn rollout(number: usize) -> RolloutFigures {
+fn rollout(number: usize) -> RolloutStats {
     let (requests, latencies) = (Requests { answered: 1 << 20, failed: 7 }, target(0).latencies);
     let mut responses = Responses::default();
     responses.add(0, 3);
     responses.add(8, (1 << 20) - 3);
     let stats = ObservedTraffic {
-        figures: Figures { requests, latencies, responses },
+        stats: RequestStats { requests, latencies, responses },
         outcomes: Outcomes::default(),
     };
-    RolloutFigures {
+    RolloutStats {
         rule: samples::id(&format!("shop-{number}")),
         version: samples::version(9),
         uses_new: number == 0,

@@ -42,7 +42,7 @@ pub fn drained_nodes(
 
 /// Returns a problem for each region in which nodes have lost their clients. Ignores the `drained`
 /// nodes.
-pub fn lost_visitors(
+pub fn lost_clients(
     traffic: &FleetTraffic,
     drained: &BTreeSet<NodeId>,
     now: Moment,
@@ -60,7 +60,7 @@ pub fn lost_visitors(
 
         let causes = [&watch.shed, &watch.unrouted, &watch.refused_connections, &watch.unusable];
         let is_explained = || causes.iter().any(|it| it.incident(second).is_some());
-        match watch.visitors.incident(second) {
+        match watch.request_rate.incident(second) {
             // Wait briefly before reporting. If all nodes lose their clients, some detect it a
             // little later than others.
             Some(loss)
@@ -71,7 +71,7 @@ pub fn lost_visitors(
                 regions.entry(&summary.region).or_default().push((node, loss));
             }
             Some(_) => {}
-            None => visited.push((summary.region.as_str(), watch.visitors.last_second())),
+            None => visited.push((summary.region.as_str(), watch.request_rate.last_second())),
         }
     }
 
@@ -189,7 +189,7 @@ mod tests {
                 traffic.add_summary(&NodeId::parse(name).unwrap(), name, &summary, s(second));
             }
         }
-        lost_visitors(&traffic, &drained_nodes(&traffic, |_, _| is_drained, s(140)), s(140))
+        lost_clients(&traffic, &drained_nodes(&traffic, |_, _| is_drained, s(140)), s(140))
             .iter()
             .map(|it| it.severity)
             .collect()
