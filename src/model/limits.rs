@@ -258,7 +258,7 @@ pub const TIMED_COMMITS: usize = 1_024;
 pub const TIMED_REPORTS: usize = 1 << 20;
 
 /// Maximum bytes of a commit's author: enough for a user and host name, or an address.
-pub const COMMIT_AUTHOR_BYTES: usize = 256;
+pub(crate) const COMMIT_AUTHOR_BYTES: usize = 256;
 
 /// Maximum bytes of a commit message. The history of each rule in the commit stores a copy.
 pub const COMMIT_MESSAGE_BYTES: usize = 1_024;

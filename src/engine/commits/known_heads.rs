@@ -43,7 +43,7 @@ impl KnownHeads {
     }
 
     /// Marks all heads as merged, because the orchestrator now continues another history.
-    pub fn leave_line(&mut self) {
+    pub(crate) fn leave_line(&mut self) {
         let merged = self.heads.keys().map(|key| (*key, HeadOrigin::Merged));
         self.heads = merged.collect();
     }

@@ -131,7 +131,7 @@ impl Commits {
 
     /// Remembers that `record`, an override written by `node`, has already been adopted or has lost
     /// a conflict.
-    pub fn settled_before(&mut self, record: &Record, node: &str) {
+    pub(crate) fn settled_before(&mut self, record: &Record, node: &str) {
         self.adopted.insert_hash(settled_hash(&record.id, record.version, node, &record.body));
     }
 

@@ -11,7 +11,7 @@ use super::write::{Intent, WriteResponse};
 
 /// The responses to recent writes, by write id. The oldest are evicted first.
 #[derive(Clone, Debug, Default)]
-pub struct WriteMemory {
+pub(crate) struct WriteMemory {
     answers: OrdMap<WriteId, Remembered>,
     // Invariant: exactly the keys of `answers`, oldest first.
     order: Vector<WriteId>,

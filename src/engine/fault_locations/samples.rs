@@ -28,7 +28,7 @@ const SIMILAR_PART: f64 = 0.9;
 
 /// The last sampled requests of one rule.
 #[derive(Clone, Debug, Default)]
-pub struct RuleSamples {
+pub(crate) struct RuleSamples {
     /// The samples with the second of each, oldest first.
     samples: VecDeque<(u64, RequestSample)>,
     paths: PathHistories,
@@ -73,7 +73,11 @@ impl RuleSamples {
     }
 
     /// Adds the requests since the last summary, and returns the places if they have to be reported.
-    pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<FaultLocation>> {
+    pub(crate) fn update(
+        &mut self,
+        new: Vec<RequestSample>,
+        now: Moment,
+    ) -> Option<Vec<FaultLocation>> {
         let second = second(now);
         for sample in &new {
             self.paths.count(sample, second);

@@ -177,7 +177,7 @@ impl Followers {
     }
 
     /// Relays that were forgotten, or came back as ordinary nodes.
-    pub fn removed_relays(&self) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn removed_relays(&self) -> impl Iterator<Item = &NodeId> {
         self.removed_relays.iter()
     }
 

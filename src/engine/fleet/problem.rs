@@ -282,7 +282,7 @@ impl Finding {
     }
 
     /// Sets `region`.
-    pub fn with_region(mut self, region: impl Into<Option<String>>) -> Finding {
+    pub(crate) fn with_region(mut self, region: impl Into<Option<String>>) -> Finding {
         self.region = region.into();
         self
     }

@@ -24,7 +24,7 @@ use crate::fleet::problem_kind::ProblemKind;
 
 /// How long a group may be without nodes before that is an error. A hot restart, or the switch to
 /// another orchestrator, takes less.
-pub const RECONNECT_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const RECONNECT_GRACE: Duration = Duration::from_secs(5);
 
 /// The state of a node group, derived from its nodes.
 #[derive(Clone, Debug)]

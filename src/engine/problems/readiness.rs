@@ -54,7 +54,7 @@ pub struct DrainedRegion {
 }
 
 /// The nodes of one region that answer 503, by cause.
-pub type NotReadyNodes<'a> = BTreeMap<NotReadyCause, Vec<(&'a NodeId, &'a NotReady)>>;
+pub(crate) type NotReadyNodes<'a> = BTreeMap<NotReadyCause, Vec<(&'a NodeId, &'a NotReady)>>;
 
 impl DrainedRegion {
     /// Whether the drained region has this name, ignoring case.

@@ -25,7 +25,7 @@ const PASSED_HANDSHAKE: &str = "fails the TLS handshake, but passthrough require
                                 terminate TLS (`ssl-passthrough` on an Ingress)";
 
 /// The worst fault of each target.
-pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, TargetFault<'a>>;
+pub(crate) type TargetFaults<'a> = BTreeMap<&'a TargetAddress, TargetFault<'a>>;
 
 /// What is wrong with a target.
 pub struct TargetFault<'a> {

@@ -19,9 +19,9 @@ use tradewind_model::protocol::purge_batch::{
 use super::logs::PurgeLogs;
 
 /// The shortest time between two batches.
-pub const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// The limit on the size of queued purges, which is about a second of full batches.
-pub const MAX_QUEUED_BYTES: usize = 8 << 20;
+pub(crate) const MAX_QUEUED_BYTES: usize = 8 << 20;
 /// How long a log may be idle before the issuer starts a new one. Other processes forget an idle
 /// log after `LOG_RETENTION`, and would then see a gap before its next batch.
 const MAX_IDLE_TIME: Duration = Duration::from_hours(7 * 24);

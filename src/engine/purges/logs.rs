@@ -21,7 +21,7 @@ use tradewind_model::protocol::purge_batch::{
 pub const RETAINED_BYTES: usize = 16 << 20;
 /// How long a log is remembered after its last batch. No cached response lives longer without being
 /// revalidated.
-pub const LOG_RETENTION: Duration = Duration::from_hours(30 * 24);
+pub(crate) const LOG_RETENTION: Duration = Duration::from_hours(30 * 24);
 
 /// The recent batches of all known purge logs, and this process's position in each.
 #[derive(Clone, Debug, Default)]

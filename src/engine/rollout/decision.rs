@@ -267,11 +267,11 @@ fn hangs(
 
 /// The number of requests with the new version that ends a stage. It is enough to detect a failure
 /// share that is three percent higher.
-pub const ENOUGH: u64 = 1_000;
+pub(crate) const ENOUGH: u64 = 1_000;
 /// The minimum duration of a stage, because some failures take a moment to appear.
-pub const LEAST_TIME: Duration = Duration::from_secs(5);
+pub(crate) const LEAST_TIME: Duration = Duration::from_secs(5);
 /// How long a stage waits for its nodes to reconnect before another node replaces them.
-pub const ABSENCE: Duration = Duration::from_secs(10);
+pub(crate) const ABSENCE: Duration = Duration::from_secs(10);
 /// How long the latencies from before a rollout remain a valid baseline.
 const LATENCY_BASELINE_LIFETIME: Duration = Duration::from_secs(600);
 /// The period that the stats from before a rollout are assumed to cover. Nodes report one to two

@@ -314,7 +314,7 @@ impl Group {
 /// largest size.
 const RULES: usize = 2 * limits::ROLLOUT_RULES;
 /// The minimum number of requests for assessing a version.
-pub const FEW: u64 = 10;
+pub(crate) const FEW: u64 = 10;
 /// The rise in a node's share of bad responses at which the node may be an outlier.
 const OUTLIER_RISE: f64 = 0.2;
 /// The longest period that a baseline covers. Nodes report one to two minutes, or less if the node

@@ -22,7 +22,7 @@ const RULE_MARGIN_MS: f64 = 300.0;
 
 /// The median latency of a target from one region, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Median {
+pub(crate) struct Median {
     /// The median of the latest requests.
     pub last_ms: f64,
     /// The long-term average of the median.

@@ -14,7 +14,7 @@ use crate::detector::MIN_SILENCE;
 const RETENTION_SECONDS: u64 = 86_400;
 
 /// For each replica of one target, the nodes that do not use it, and why.
-pub type ReplicaRows<'a> = BTreeMap<IpAddr, Vec<(&'a NodeId, ReplicaFault)>>;
+pub(crate) type ReplicaRows<'a> = BTreeMap<IpAddr, Vec<(&'a NodeId, ReplicaFault)>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replicas {

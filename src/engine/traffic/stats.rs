@@ -106,7 +106,7 @@ impl FleetTraffic {
     }
 
     /// The refusals of the last seconds.
-    pub fn recent_refusals(&self, now: Moment) -> RefusalSums {
+    pub(crate) fn recent_refusals(&self, now: Moment) -> RefusalSums {
         let mut sums = RefusalSums::default();
         for (region, more) in self.region_seconds(now) {
             let Some(refused) = more.refused else { continue };

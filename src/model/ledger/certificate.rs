@@ -192,7 +192,7 @@ impl Upload {
 
 impl Challenge {
     /// The default challenge for a name. CAs verify wildcards only by DNS.
-    pub fn default_for(name: &str) -> Challenge {
+    pub(crate) fn default_for(name: &str) -> Challenge {
         if name.starts_with("*.") { Challenge::Dns } else { Challenge::Http }
     }
 
@@ -250,7 +250,7 @@ impl FleetCertificate {
 }
 
 /// The id of the account's record.
-pub fn account_id() -> RuleId {
+pub(crate) fn account_id() -> RuleId {
     id("account", "")
 }
 

@@ -11,7 +11,7 @@ use crate::text::hex::hex;
 
 /// The LtHash state of a set: the sum of its elements. It takes 2 KiB and is never sent.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Lattice(Box<[u16; LANES]>);
+pub(crate) struct Lattice(Box<[u16; LANES]>);
 
 /// Identifies the content of a ledger. It is the BLAKE3 hash of the `Lattice` of all records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,22 +19,22 @@ pub struct Fingerprint(pub [u8; 32]);
 
 impl Lattice {
     /// The lattice of the empty set.
-    pub fn empty() -> Lattice {
+    pub(crate) fn empty() -> Lattice {
         Lattice(Box::new([0; LANES]))
     }
 
     /// Adds an element, which must not be in the set yet.
-    pub fn add(&mut self, element: &blake3::Hasher) {
+    pub(crate) fn add(&mut self, element: &blake3::Hasher) {
         self.mix(element, u16::wrapping_add);
     }
 
     /// Removes an element, which must be in the set.
-    pub fn remove(&mut self, element: &blake3::Hasher) {
+    pub(crate) fn remove(&mut self, element: &blake3::Hasher) {
         self.mix(element, u16::wrapping_sub);
     }
 
     /// Hashes the lattice down to 32 bytes.
-    pub fn fingerprint(&self) -> Fingerprint {
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
         let mut hasher = blake3::Hasher::new();
         let mut chunk = [0u8; 256];
         for lanes in self.0.chunks(chunk.len() / 2) {

@@ -178,7 +178,7 @@ impl Trust {
     }
 
     /// Whether a branch point is validly signed by a key that is trusted for the new epoch.
-    pub fn accepts_branch(&self, branch: &Branch) -> bool {
+    pub(crate) fn accepts_branch(&self, branch: &Branch) -> bool {
         self.allows(&branch.key, branch.epoch) && branch.holds()
     }
 
@@ -189,7 +189,7 @@ impl Trust {
     ///
     /// This is safe because branch points only locate old positions in the history. The rules are
     /// verified against the head, which a trusted key has to sign.
-    pub fn accepts_branches(&self, branches: &[Branch]) -> bool {
+    pub(crate) fn accepts_branches(&self, branches: &[Branch]) -> bool {
         let mut precedes_anchor = false;
         for branch in branches.iter().rev() {
             if self.accepts_branch(branch) {

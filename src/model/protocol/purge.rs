@@ -166,7 +166,7 @@ impl PurgePositions {
     }
 
     /// The hash of the positions in all logs except `excluded`.
-    pub fn hash_without(&self, excluded: &[LogId]) -> u64 {
+    pub(crate) fn hash_without(&self, excluded: &[LogId]) -> u64 {
         let included = self.iter().filter(|(log, _)| !excluded.contains(log));
         included.fold(0, |hash, (log, number)| hash ^ position_hash(log, number))
     }

@@ -34,7 +34,7 @@ pub struct Condition {
 /// The compiled `FurtherConditions` of an alternative: addresses, a host expression, header and
 /// query texts, and `not`.
 #[derive(Debug)]
-pub struct FurtherMatcher {
+pub(crate) struct FurtherMatcher {
     clients: NetworkSet,
     peers: NetworkSet,
     host: Option<Regex>,
