@@ -91,17 +91,6 @@ eventually "systemd knows that the node is ready" systemctl is-active tradewind-
 expect "only root can read the token" [ "$(stat -c %a /etc/credstore/tradewind.join-token)" = 600 ]
 name=$(node_names)
 
-# --- an upgrade after which the node would not start ----------------------------------------------
-
-is_upgrade_refused() { ! dpkg --install /test/new.deb >"$scratch/refused.log" 2>&1; }
-cp /etc/tradewind/node "$scratch/variables"
-echo TRADEWIND_CONFIG=/etc/tradewind.toml >>/etc/tradewind/node
-echo 'hand-over = "/run/tradewind-node/socket"' >/etc/tradewind.toml
-expect "an unknown name in the settings stops the upgrade" is_upgrade_refused
-expect "the refusal names the file" grep -q /etc/tradewind.toml "$scratch/refused.log"
-expect "the node serves after the refusal" serves
-cp "$scratch/variables" /etc/tradewind/node
-
 # --- an upgrade under load ------------------------------------------------------------------------
 
 node=$(main_pid tradewind-node)

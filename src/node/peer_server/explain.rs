@@ -237,7 +237,7 @@ fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String>
 }
 
 fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> TargetEntry {
-    let Explained { standing, share, cost, net_ms, in_flight } = target.now;
+    let Explained { availability, share, cost, net_ms, in_flight } = target.now;
     let address = |one: &AddressLatency| AddressEntry {
         address: one.address.to_string(),
         state: one.state.to_owned(),
@@ -249,7 +249,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         weight: target.weight,
         set: target.set.clone(),
         share: Some(round(share)),
-        state: standing.as_str().to_owned(),
+        state: availability.as_str().to_owned(),
         cost_ms: Some(round(cost.total)),
         estimate_ms: Some(round(cost.est)),
         net_ms: Some(round(net_ms)),

@@ -165,7 +165,7 @@ async fn watch(
         // Decide whether to refuse requests. A failed measurement does not justify that, because it
         // may only mean that descriptors have run out.
         let refuse = used.is_some_and(|used| {
-            if shedding.is_handed_over.load(Relaxed) {
+            if shedding.is_replaced.load(Relaxed) {
                 stalls.make_room_for_successor(used, limit);
             }
             pressure.update(used, limit, clock.now())

@@ -20,7 +20,7 @@ pub(crate) struct RolesFile {
     path: PathBuf,
     elections: Arc<Elections>,
     /// Whether the file belongs to the next process. The lock is held while the file is written.
-    is_handed_over: Arc<Mutex<bool>>,
+    is_replaced: Arc<Mutex<bool>>,
 }
 
 /// An [`Election`] in the file.
@@ -58,7 +58,7 @@ impl RolesFile {
             ),
         }
 
-        RolesFile { path, elections, is_handed_over: Arc::default() }
+        RolesFile { path, elections, is_replaced: Arc::default() }
     }
 
     /// Saves each change until the node ends.
@@ -81,25 +81,25 @@ impl RolesFile {
 
     /// Resumes saving after a hot restart has failed.
     pub(crate) fn reopen(&self) {
-        let is_handed_over = self.is_handed_over.clone();
+        let is_replaced = self.is_replaced.clone();
         let elections = self.elections.clone();
         tokio::spawn(async move {
-            *is_handed_over.lock().await = false;
+            *is_replaced.lock().await = false;
             elections.unsaved().notify_one();
         });
     }
 
     async fn save(&self, hands_over: bool) {
-        let mut is_handed_over = self.is_handed_over.clone().lock_owned().await;
-        if *is_handed_over && !hands_over {
+        let mut is_replaced = self.is_replaced.clone().lock_owned().await;
+        if *is_replaced && !hands_over {
             return;
         }
-        *is_handed_over = hands_over;
+        *is_replaced = hands_over;
 
         let path = self.path.clone();
         let elections = self.elections.clone();
         let write = move || {
-            let _writing = is_handed_over;
+            let _writing = is_replaced;
             let whole = elections.snapshot();
             write(&path, &if hands_over { whole } else { restarted(whole) });
         };

@@ -29,7 +29,7 @@ pub struct Shedding {
     /// The requests and tunnels that are ended first when the node is full.
     pub(crate) displaceable: Arc<Displaceable>,
     /// Whether a new process has taken over the ports, and needs most of the memory.
-    pub is_handed_over: AtomicBool,
+    pub is_replaced: AtomicBool,
 }
 
 impl Shedding {
@@ -42,7 +42,7 @@ impl Shedding {
             room: Arc::default(),
             stalls: Arc::default(),
             displaceable: Arc::default(),
-            is_handed_over: AtomicBool::new(false),
+            is_replaced: AtomicBool::new(false),
             buffers: Arc::new(buffers),
         }
     }

@@ -459,7 +459,7 @@ async fn accept(acceptor: Acceptor, pipeline: Rc<Pipeline>, phase: watch::Receiv
     // would send all of that period's traffic to the targets.
     let is_replaced = *phase.borrow() == TrafficPhase::Draining(DrainCause::HotRestart);
     pipeline.worker.is_replaced.set(is_replaced);
-    pipeline.worker.shedding.is_handed_over.store(is_replaced, Relaxed);
+    pipeline.worker.shedding.is_replaced.store(is_replaced, Relaxed);
 }
 
 /// The pause after a failed accept, which may mean that the process has no file descriptors left.

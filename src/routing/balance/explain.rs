@@ -49,7 +49,7 @@ pub struct ExplainedLocality {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Explained {
     /// Whether the target may receive requests.
-    pub standing: Availability,
+    pub availability: Availability,
     /// The target's share of the requests, from 0.0 to 1.0. It is 0 while the target is not in use.
     ///
     /// Under the latency policy, this is the recently measured share, or the expected share if
@@ -77,7 +77,7 @@ pub fn explain(
         let availability = candidate.availability(now);
         let net_ms = cell.net_ms();
         let cost = cell.own_estimate(now).cost();
-        Explained { standing: availability, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
+        Explained { availability: availability, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
     };
     let targets = candidates.iter().map(explained).collect();
     let mut explanation = BalanceExplanation { targets, places: Vec::new() };
@@ -85,7 +85,7 @@ pub fn explain(
     // Leave out the targets on trial by passing them as already tried. A trial is a single request,
     // and not a share of the traffic.
     let is_on_trial =
-        |index: &usize| explanation.targets[*index].standing == Availability::HalfOpen;
+        |index: &usize| explanation.targets[*index].availability == Availability::HalfOpen;
     let on_trial: Vec<usize> = (0..candidates.len()).filter(is_on_trial).collect();
     let Ok(choice) = BalanceChoice::new(criteria, levels, candidates, &on_trial, now) else {
         return explanation;

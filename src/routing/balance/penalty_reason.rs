@@ -64,7 +64,7 @@ impl PenaltyReason {
             let best =
                 rivals.map(|at| &all[at]).min_by(|a, b| a.cost.total.total_cmp(&b.cost.total))?;
             (!is_nearby(best.net_ms, own.net_ms)).then(|| {
-                PenaltyReason::of(own.standing, &own.cost).unwrap_or(PenaltyReason::Outrun)
+                PenaltyReason::of(own.availability, &own.cost).unwrap_or(PenaltyReason::Outrun)
             })
         };
 
@@ -93,7 +93,7 @@ impl PenaltyReason {
                     && is_rival(index, at)
             };
 
-            if own.standing != Availability::Ready || !(0..all.len()).any(is_preferred) {
+            if own.availability != Availability::Ready || !(0..all.len()).any(is_preferred) {
                 return None;
             }
             PenaltyReason::of_avoided(candidates[index].cell, &own.cost, now)

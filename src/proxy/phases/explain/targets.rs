@@ -89,7 +89,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
     let occupancy = Occupancy::of(&running.upstreams);
     let of_name = |replicas: Range<usize>| {
         let is_in_service = |at: usize| {
-            matches!(explained[at].standing, Availability::Ready | Availability::Unknown)
+            matches!(explained[at].availability, Availability::Ready | Availability::Unknown)
         };
         let index = replicas.clone().max_by(|a, b| {
             let by_share = explained[*a].share.total_cmp(&explained[*b].share);
