@@ -36,7 +36,7 @@ pub struct Merge {
 }
 
 /// Merges two ledgers of one cluster.
-pub fn merge(one: &Ledger, other: &Ledger) -> Merge {
+pub(crate) fn merge(one: &Ledger, other: &Ledger) -> Merge {
     let rank = |ledger: &Ledger| (ledger.position(), ledger.head().fingerprint);
     let (base, joined) = if rank(one) >= rank(other) { (one, other) } else { (other, one) };
     let mut merge = Merge {
@@ -65,7 +65,7 @@ pub fn merge(one: &Ledger, other: &Ledger) -> Merge {
 
 impl Merge {
     /// Whether nothing of the base changes and nothing is archived.
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.changes.is_empty() && self.archived.is_empty()
     }
 
@@ -73,7 +73,7 @@ impl Merge {
     ///
     /// # Errors
     /// Fails if the merged ledger would hold too many rules.
-    pub fn commit(
+    pub(crate) fn commit(
         &self,
         epoch: Epoch,
         now: WallTime,

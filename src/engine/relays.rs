@@ -89,7 +89,7 @@ impl AnnouncedRelays {
 }
 
 /// Returns all relays of the fleet that have not shut down, sorted by node name.
-pub fn announced(followers: &Followers, now: Moment) -> Vec<AnnouncedRelay> {
+pub(crate) fn announced(followers: &Followers, now: Moment) -> Vec<AnnouncedRelay> {
     let running = followers.iter().filter(|node| !node.shut_down && !node.hello.region.is_empty());
     running.filter_map(|node| announced_relay(node, now)).collect()
 }
@@ -124,7 +124,7 @@ fn announced_relay(node: &Follower, now: Moment) -> Option<AnnouncedRelay> {
 
 /// Returns the relays of other regions for `node`, which reaches the orchestrator at `here`. If a
 /// region has too many relays, those that are connected and in service take precedence.
-pub fn for_node(
+pub(crate) fn for_node(
     all: &[AnnouncedRelay],
     node: &NodeId,
     region: &str,

@@ -12,7 +12,7 @@ use tradewind_control::wire::token_proto::token_records;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::commits::history_entry::RuleHistoryEntry;
 use tradewind_engine::fleet::followers::Follower;
-use tradewind_engine::fleet::node_problems::with_revocations;
+use tradewind_engine::fleet::node_problems::node_problems;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
@@ -152,7 +152,7 @@ pub(crate) fn problems_of(
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));
         problems.extend(protection.expiring_authorities(shared.clock.wall()));
-        problems.extend(with_revocations(&followers, &seen, |it| is_revoked(shared, it)));
+        problems.extend(node_problems(&followers, &seen, |it| is_revoked(shared, it)));
 
         let groups = groups(&followers, &seen);
         let wall = shared.clock.wall();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 
 /// How long a rule must be without a usable target before it is considered failed.
-pub const FAILURE_DELAY: Duration = Duration::from_secs(5);
+pub(crate) const FAILURE_DELAY: Duration = Duration::from_secs(5);
 /// How long a failed rule must have a usable target before it is considered healthy again.
 const RECOVERY_DELAY: Duration = Duration::from_secs(10);
 

@@ -31,7 +31,11 @@ pub enum HeadOrigin {
 
 impl KnownHeads {
     /// Remembers a head. Returns the head that was evicted to make room, if any.
-    pub fn insert(&mut self, head: &Head, line: HeadOrigin) -> Option<(Position, Fingerprint)> {
+    pub(crate) fn insert(
+        &mut self,
+        head: &Head,
+        line: HeadOrigin,
+    ) -> Option<(Position, Fingerprint)> {
         self.heads.insert((head.position(), head.fingerprint), line);
         if self.heads.len() <= MAX_HEADS {
             return None;
@@ -66,7 +70,7 @@ impl KnownHeads {
     }
 
     /// Returns how `head` relates to the ledger, or `None` if the head is unknown.
-    pub fn line(&self, head: &Head) -> Option<HeadOrigin> {
+    pub(crate) fn line(&self, head: &Head) -> Option<HeadOrigin> {
         self.heads.get(&(head.position(), head.fingerprint)).copied()
     }
 
@@ -74,7 +78,7 @@ impl KnownHeads {
     ///
     /// Every head that was published since the lowest `HeadOrigin::Own` head is known, so an
     /// unknown head in that range is a contradiction.
-    pub fn contradicts(&self, head: &Head) -> bool {
+    pub(crate) fn contradicts(&self, head: &Head) -> bool {
         let lowest = self.heads.iter().find(|(_, line)| **line == HeadOrigin::Own);
         let covered = lowest.is_some_and(|((position, _), _)| *position <= head.position());
         covered && self.line(head).is_none()

@@ -474,7 +474,7 @@ impl Follower {
 
     /// Whether the node has just connected and has not sent a report yet. After a start, reports
     /// may queue behind the rules that nodes hand in.
-    pub fn is_new(&self, now: Moment) -> bool {
+    pub(crate) fn is_new(&self, now: Moment) -> bool {
         self.report.is_none() && self.opened.is_some_and(|at| now.since(at) < TIMES.first_nodes * 2)
     }
 

@@ -25,14 +25,9 @@ struct SharedProblem<'a> {
     next: NextStep,
 }
 
-/// Everything that is wrong with nodes, in no particular order.
-pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Finding> {
-    with_revocations(followers, seen, |_| false)
-}
-
-/// Finds the problems of all nodes in a fleet that may have revoked nodes. A revoked node has no
-/// stream, but is not reported as lost.
-pub fn with_revocations(
+/// Finds the problems of all nodes, in no particular order. A revoked node has no stream, but is not
+/// reported as lost.
+pub fn node_problems(
     followers: &Followers,
     seen: &Observation,
     is_revoked: impl Fn(&Follower) -> bool,

@@ -75,7 +75,7 @@ impl Propagation {
 
     /// Records a node's active position. If the position is new, returns the time since it was
     /// published.
-    pub fn reported(
+    pub(crate) fn reported(
         &mut self,
         node: &NodeId,
         active: Position,
@@ -113,7 +113,7 @@ impl Propagation {
     }
 
     /// Forgets a node.
-    pub fn forget(&mut self, node: &NodeId) {
+    pub(crate) fn forget(&mut self, node: &NodeId) {
         self.tracks.remove(node);
     }
 

@@ -20,7 +20,7 @@ use crate::traffic::overview::{Overview, Rules};
 const LASTING_OVERFLOW: Duration = Duration::from_secs(600);
 
 /// Returns warnings about standbys in use and regions without a target, for the rules with traffic.
-pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {
+pub(crate) fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {
     let with_traffic = rules.iter().filter(|(id, _)| overview.rules.contains_key(*id));
     let problems = with_traffic.flat_map(|(id, (_, rule))| {
         [without_target(id, rule, overview), on_standby(id, rule, overview)]

@@ -149,7 +149,7 @@ impl<R> Issuer<R> {
     }
 
     /// Drops the purges that wait, and returns their requests.
-    pub fn abandon(&mut self) -> Vec<R> {
+    pub(crate) fn abandon(&mut self) -> Vec<R> {
         self.queued_bytes = 0;
         self.queue.drain(..).filter_map(|queued| queued.request).collect()
     }

@@ -58,22 +58,23 @@ impl PurgeLogs {
     }
 
     /// Returns the positions, together with the logs ordered by their latest batch.
-    pub fn applied(&self) -> &Arc<AppliedPurges> {
+    pub(crate) fn applied(&self) -> &Arc<AppliedPurges> {
         &self.applied
     }
 
     /// The hash of the positions.
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
 
     /// Returns the cluster that the batches belong to, or `None` if there are no batches.
-    pub fn cluster(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.heads.values().next().map(|head| head.cluster)
     }
 
     /// About how many bytes the retained batches take.
-    pub fn bytes(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 

@@ -7,7 +7,7 @@ use crate::fleet::followers::{Follower, Followers, reconnect_spread};
 use crate::times::TIMES;
 
 /// The limit on the names in one list. Further nodes are only counted.
-pub const MAX_NAMES: usize = 100;
+pub(crate) const MAX_NAMES: usize = 100;
 
 /// How far a batch has spread through the fleet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

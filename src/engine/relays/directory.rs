@@ -295,7 +295,8 @@ impl RelayDirectory {
     }
 
     /// The relays of other regions that requests may use.
-    pub fn for_traffic(&self) -> Vec<KnownRelay> {
+    #[cfg(test)]
+    pub(crate) fn for_traffic(&self) -> Vec<KnownRelay> {
         self.with_own_region().into_iter().filter(|relay| relay.id.region != self.region).collect()
     }
 

@@ -11,7 +11,7 @@ pub type Fraction = (u64, u64);
 /// `tolerated(p)`, where `p` is the true share of `old`.
 ///
 /// Returns 0 if the observed share is within that tolerance. `tolerated` must be non-decreasing.
-pub fn against(new: Fraction, old: Fraction, tolerated: impl Fn(f64) -> f64) -> f64 {
+pub(crate) fn against(new: Fraction, old: Fraction, tolerated: impl Fn(f64) -> f64) -> f64 {
     let [own, held] =
         [new, old].map(|(part, whole)| tradewind_model::reports::traffic::share(part, whole));
     if own <= tolerated(held) {

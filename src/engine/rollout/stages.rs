@@ -30,7 +30,7 @@ pub struct Step {
 }
 
 /// How many of these nodes use the new version.
-pub fn included(rollout: &str, scope: &Scope, members: &[Member]) -> usize {
+pub(crate) fn included(rollout: &str, scope: &Scope, members: &[Member]) -> usize {
     members.iter().filter(|one| scope.includes(rollout, &one.node, &one.region)).count()
 }
 
@@ -65,7 +65,7 @@ pub fn next(rollout: &Rollout, members: &[Member]) -> Option<Step> {
 }
 
 /// Adds another node to a stage whose nodes are all disconnected.
-pub fn replacement(rollout: &Rollout, members: &[Member]) -> Option<Step> {
+pub(crate) fn replacement(rollout: &Rollout, members: &[Member]) -> Option<Step> {
     let mut scope = rollout.scope.clone();
     grow(&mut scope, &Stage::Node, &rollout.id, members);
     (scope != rollout.scope).then_some(Step { begun: rollout.begun, scope })
@@ -73,7 +73,7 @@ pub fn replacement(rollout: &Rollout, members: &[Member]) -> Option<Step> {
 
 /// Adds `node` to the current stage. Returns `None` if the stage already names it, or cannot name
 /// more nodes.
-pub fn with_node(rollout: &Rollout, node: &NodeId) -> Option<Step> {
+pub(crate) fn with_node(rollout: &Rollout, node: &NodeId) -> Option<Step> {
     let mut scope = rollout.scope.clone();
     if scope.nodes.contains(node) || scope.nodes.len() >= limits::SELECTORS {
         return None;

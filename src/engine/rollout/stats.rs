@@ -150,7 +150,7 @@ impl RolloutTraffic {
     }
 
     /// Drops the reports of a node that has left the fleet.
-    pub fn forget(&mut self, node: &NodeId) {
+    pub(crate) fn forget(&mut self, node: &NodeId) {
         self.nodes.remove(node);
     }
 

@@ -80,7 +80,7 @@ impl ChurnSimulation {
             self.followers.forget(&node);
         }
         let seen = Observation::of(&self.followers, head, Duration::from_secs(1), now);
-        let mut problems = node_problems(&self.followers, &seen);
+        let mut problems = node_problems(&self.followers, &seen, |_| false);
         problems.extend(group_problems(
             &groups(&self.followers, &seen),
             |_| None,

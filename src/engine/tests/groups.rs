@@ -82,7 +82,7 @@ impl Fleet {
         let interval = Duration::from_secs(1);
         let seen = Observation::of(&self.followers, at(revision), interval, s(second));
         let groups = groups(&self.followers, &seen);
-        let mut problems = node_problems(&self.followers, &seen);
+        let mut problems = node_problems(&self.followers, &seen, |_| false);
         problems.extend(group_problems(&groups, self.written(), seen.now, WallTime(day * DAY)));
         problems.iter().map(|problem| (problem.kind.as_str(), problem.severity)).collect()
     }

@@ -162,7 +162,7 @@ impl TwoNodeFleet {
 
     /// The kinds of the problems of `a`.
     fn problems(&self, head: u64, second: u64) -> Vec<&'static str> {
-        let all = node_problems(&self.followers, &self.seen(head, second));
+        let all = node_problems(&self.followers, &self.seen(head, second), |_| false);
         all.iter()
             .filter(|it| it.node.as_ref() == Some(&self.a))
             .map(|it| it.kind.as_str())

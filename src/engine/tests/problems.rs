@@ -29,7 +29,7 @@ fn identical_node_problems_are_merged() {
     followers.gone(&NodeId::parse("p").unwrap(), left, s(11));
 
     let seen = Observation::of(&followers, at(1), Duration::from_secs(1), s(15));
-    let found = shown(&node_problems(&followers, &seen));
+    let found = shown(&node_problems(&followers, &seen, |_| false));
     let texts: Vec<String> = found.iter().map(Finding::text).collect();
     assert_eq!(
         texts,
@@ -55,7 +55,7 @@ fn silent_nodes_are_grouped_only_when_there_are_many() {
                 .hello(Hello { region: "fra".to_owned(), ..hello(&format!("n{number}")) }, s(10));
         }
         let seen = Observation::of(&followers, at(1), Duration::from_secs(1), s(90));
-        let found = shown(&node_problems(&followers, &seen));
+        let found = shown(&node_problems(&followers, &seen, |_| false));
         assert_eq!(
             (found.len(), found[0].kind.as_str(), found[0].region.as_deref()),
             (lines, "node_silent", Some("fra"))

@@ -37,7 +37,7 @@ pub struct RuleCacheSums {
 
 impl CacheSums {
     /// Warns about rules whose targets fail while their clients get stale responses, worst first.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub(crate) fn findings(&self) -> Vec<Finding> {
         let mut hiding: Vec<_> = self.rules.iter().filter(|(_, it)| it.hides_failures()).collect();
         hiding.sort_by_key(|(_, rule)| std::cmp::Reverse(rule.requests.hidden_failures));
 

@@ -249,7 +249,7 @@ impl FleetTraffic {
     }
 
     /// The targets that have recently answered no node, despite requests or health checks.
-    pub fn refused(&self, now: Moment) -> impl Iterator<Item = (&RuleTargetKey, Refused)> {
+    pub(crate) fn refused(&self, now: Moment) -> impl Iterator<Item = (&RuleTargetKey, Refused)> {
         self.rule_targets().filter_map(move |target| Some((&target.key, target.refused(now)?)))
     }
 

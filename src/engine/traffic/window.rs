@@ -9,7 +9,7 @@ use tradewind_model::moment::Moment;
 use crate::detector::second;
 
 /// The time that rates and latencies cover.
-pub const WINDOW: Duration = Duration::from_secs(10);
+pub(crate) const WINDOW: Duration = Duration::from_secs(10);
 /// The shortest interval of a chart.
 pub const STEP: Duration = Duration::from_secs(10);
 

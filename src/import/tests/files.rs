@@ -43,13 +43,9 @@ fn imported_example_configs_match_golden_files() {
 /// write a newer field by default, `sync` must hold it back until the fleet reports its format.
 #[test]
 fn imported_examples_need_only_lowest_supported_rule_format() {
-    use tradewind_model::release::LOWEST_RULE_FORMAT;
-
     for name in FILES {
         for one in import(name, std::fs::read(folder().join(name)).unwrap()).rules {
-            let format = newest_feature(&one.rule.data).format;
-
-            assert!(format <= LOWEST_RULE_FORMAT, "{} needs format {format}", one.source);
+            assert!(newest_feature(&one.rule.data).is_none(), "{}", one.source);
         }
     }
 }

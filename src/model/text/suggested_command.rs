@@ -114,7 +114,7 @@ impl From<SuggestedCommand> for String {
 }
 
 /// Quotes a word for a shell if necessary.
-pub fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,%+".contains(it));
     // zsh expands a leading `=`, and final punctuation would look like part of the sentence.
     if is_plain && !word.is_empty() && !word.starts_with('=') && !word.ends_with(PUNCTUATION) {

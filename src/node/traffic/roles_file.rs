@@ -89,19 +89,19 @@ impl RolesFile {
         });
     }
 
-    async fn save(&self, hands_over: bool) {
+    async fn save(&self, is_hot_restart: bool) {
         let mut is_replaced = self.is_replaced.clone().lock_owned().await;
-        if *is_replaced && !hands_over {
+        if *is_replaced && !is_hot_restart {
             return;
         }
-        *is_replaced = hands_over;
+        *is_replaced = is_hot_restart;
 
         let path = self.path.clone();
         let elections = self.elections.clone();
         let write = move || {
             let _writing = is_replaced;
             let whole = elections.snapshot();
-            write(&path, &if hands_over { whole } else { restarted(whole) });
+            write(&path, &if is_hot_restart { whole } else { restarted(whole) });
         };
 
         // The task fails only while the runtime shuts down.

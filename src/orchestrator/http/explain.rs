@@ -173,7 +173,7 @@ fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec
     let mut regions: Vec<(String, Vec<Flow<'_>>)> = Vec::new();
     let flows = flows.into_iter().filter(|((_, target_key), _)| target_key.version == version);
     for ((region, target_key), (attempts, latencies)) in flows {
-        if let Some(target) = rule.target_at(target_key.place) {
+        if let Some(target) = rule.target_at(target_key.number) {
             let flow = (&target.address, attempts.total(), latencies.quantile(0.5));
             match regions.last_mut().filter(|(last, _)| *last == region) {
                 Some((_, flows)) => flows.push(flow),

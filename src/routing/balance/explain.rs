@@ -77,7 +77,7 @@ pub fn explain(
         let availability = candidate.availability(now);
         let net_ms = cell.net_ms();
         let cost = cell.own_estimate(now).cost();
-        Explained { availability: availability, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
+        Explained { availability, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
     };
     let targets = candidates.iter().map(explained).collect();
     let mut explanation = BalanceExplanation { targets, places: Vec::new() };

@@ -9,7 +9,7 @@ use super::fields::members;
 use super::unstored::Unstored;
 
 /// Maximum tags of one response. The first hit after a purge has to look up every tag.
-pub const MAX_TAGS: usize = 1_024;
+pub(crate) const MAX_TAGS: usize = 1_024;
 
 /// A header that lists tags as quoted strings.
 const CACHE_GROUPS: HeaderName = HeaderName::from_static("cache-groups");
@@ -60,7 +60,7 @@ impl Tags {
 }
 
 /// All headers that carry tags.
-pub const FIELDS: [HeaderName; 4] = [CACHE_GROUPS, SURROGATE_KEY, CACHE_TAG, XKEY];
+pub(crate) const FIELDS: [HeaderName; 4] = [CACHE_GROUPS, SURROGATE_KEY, CACHE_TAG, XKEY];
 
 /// The tags that a response has, or that a `PURGE` request names.
 pub(crate) fn listed(fields: &HeaderMap) -> impl Iterator<Item = String> {
