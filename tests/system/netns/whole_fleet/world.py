@@ -172,7 +172,8 @@ class Fleet(World):
         def has_completed():
             status = self.operator.tries(f"tradewind rollout status {rule}") or ""
             assert "reverted" not in status and "rolled back" not in status, status
-            return "completed" in status
+            # The row below the heading is the rule's newest rollout.
+            return any("completed" in row for row in status.strip().splitlines()[1:2])
 
         try:
             wait_until("the end of the rollout", has_completed, 2 * TIMEOUT)
