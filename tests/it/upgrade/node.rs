@@ -234,7 +234,7 @@ fn node_confirms_stored_drain_order() {
 }
 
 #[test]
-fn node_says_goodbye_after_stored_welcome() {
+fn node_sends_goodbye_after_stored_welcome() {
     let node = TestNode::start(&[]);
 
     node.process.signal("TERM");
@@ -243,7 +243,7 @@ fn node_says_goodbye_after_stored_welcome() {
 }
 
 #[test]
-fn digest_has_live_sightings_and_purges() {
+fn digest_has_liveness_indirect_reports_and_purges() {
     let node = TestNode::start(&["purges"]);
     let expected = stored::digest();
 
