@@ -328,6 +328,11 @@ impl Engine {
         self.neighbourhood.neighbours()
     }
 
+    /// Returns the address, name and region that this node presents to its peers.
+    pub fn card(&self) -> &PeerCard {
+        &self.neighbourhood.own
+    }
+
     /// Returns a snapshot of the engine's state.
     pub fn status(&self, now: Moment) -> Status {
         let behind = self.replica.behind_since();

@@ -73,8 +73,7 @@ impl PurgeLogs {
     }
 
     /// About how many bytes the retained batches take.
-    #[cfg(test)]
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 

@@ -122,8 +122,8 @@ impl SimulatedNode {
     /// Each second has this many served requests, and this many refused ones of these clients.
     fn run(&mut self, seconds: u64, served: u64, refused: u64, clients: Range<u32>) {
         let is_unmatched = self.cause == RefusalCause::NoRule;
-        let mut rule = RuleRefusals::default();
-        rule.answered = served + if is_unmatched { 0 } else { refused };
+        let answered = served + if is_unmatched { 0 } else { refused };
+        let mut rule = RuleRefusals { answered, ..RuleRefusals::default() };
         self.admitted.clone().for_each(|client| rule.limited.insert(address(client), 0, false));
         let mut summary = TrafficSummary { window: Duration::from_secs(1), ..Default::default() };
         summary.auth_problems.clone_from(&self.auth_problems);

@@ -10,7 +10,7 @@ use crate::protocol::purge::{AppliedPurges, LogId, PurgePositions};
 
 /// Maximum logs whose positions are listed. Few logs change at a time, because only running
 /// orchestrators and nodes without an orchestrator issue purges.
-pub(crate) const MAX_LISTED_LOGS: usize = 8;
+pub const MAX_LISTED_LOGS: usize = 8;
 
 /// The purges that a parent must have applied before it uses its cache for a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl RequiredPurges {
     }
 
     /// Whether the parent is at or past each listed position.
-    pub(crate) fn has_listed(&self, positions: &PurgePositions) -> bool {
+    pub fn has_listed(&self, positions: &PurgePositions) -> bool {
         self.listed.iter().all(|(log, number)| positions.get(*log) >= *number)
     }
 

@@ -241,7 +241,7 @@ impl ObservedTraffic {
     /// The increase since an earlier reading of the same counters.
     pub fn since(&self, earlier: &ObservedTraffic) -> ObservedTraffic {
         let stats = self.stats.since(&earlier.stats);
-        ObservedTraffic { stats: stats, outcomes: self.outcomes.since(&earlier.outcomes) }
+        ObservedTraffic { stats, outcomes: self.outcomes.since(&earlier.outcomes) }
     }
 }
 

@@ -284,7 +284,6 @@ async fn dashboard_has_strict_content_security_policy() {
 
     let page = get("/", "").await.into_body().collect().await.unwrap().to_bytes();
     let page = String::from_utf8(page.to_vec()).unwrap();
-    let tables = page.split_once("<noscript>").unwrap().1;
-    assert!(tables.contains("<td><bdi>shop 1</bdi>"), "{tables}");
+    assert!(page.contains("requires JavaScript"), "{page}");
     orchestrator.shutdown().await;
 }

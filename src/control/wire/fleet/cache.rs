@@ -39,7 +39,7 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
 
     let CacheSize { bytes, limit_bytes, entries } = size;
     let stats = stats(&sums.total, seconds);
-    Some(Cache { stats: stats, rules: rules.collect(), bytes, limit_bytes, entries })
+    Some(Cache { stats, rules: rules.collect(), bytes, limit_bytes, entries })
 }
 
 /// The label of a rule or a site that has `cache` filters of its own.

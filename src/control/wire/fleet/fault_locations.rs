@@ -41,7 +41,7 @@ fn origin(node: Option<&NodeId>, region: &str, outcomes: &Outcomes, seconds: f64
         rejected_share: part(Symptom::Rejected),
         ..stats(outcomes.answered(), outcomes.unanswered(), &Latencies::default(), seconds)
     };
-    Origin { region: region.to_owned(), node: node.map(NodeId::to_string), stats: stats }
+    Origin { region: region.to_owned(), node: node.map(NodeId::to_string), stats }
 }
 
 /// Lists what a rule's bad requests have in common. For each outcome, the traits that most nodes

@@ -156,7 +156,7 @@ pub(super) fn regions(
         refusals::add_share(&mut stats, facts.overview.refusals.regions.get(name));
         stats.traffic_unknown =
             !reporting.contains(name) && region.conditions.keys().any(|it| it != "shut_down");
-        RegionEntry { name: name.to_owned(), stats: stats, ..region }
+        RegionEntry { name: name.to_owned(), stats, ..region }
     });
     listed.collect()
 }

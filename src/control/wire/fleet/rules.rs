@@ -110,7 +110,7 @@ pub(super) fn rules(
         RuleEntry {
             version: version.get(),
             labels,
-            stats: stats,
+            stats,
             connections,
             ..described(id, rule, facts, targets, seconds)
         }

@@ -49,7 +49,7 @@ pub fn stopped_node_problem(
 }
 
 /// Reports the clients of a node that shut down at `ended`, if they have not reached another node.
-pub(crate) fn stranded_by_shutdown(
+pub fn stranded_by_shutdown(
     traffic: &FleetTraffic,
     node: &NodeId,
     ended: Moment,
