@@ -319,7 +319,7 @@ fn dashboard_requires_login_and_enforces_roles() {
         cluster.ok(&["apply", "-f", &cluster.file("rule.json", &changed)]);
     }
     let page = http(at, "GET", "/", None).unwrap();
-    assert!(page.status == 200 && !page.body.contains("shop-a"), "{}", page.body);
+    assert!(page.status == 200 && !page.body.contains("id=\"content\""), "{}", page.body);
     let join = cluster.ok(&["join-token", "--id", "fra1"]);
     for wrong in ["", "x", &join] {
         assert_eq!(log_in(at, wrong), None, "{wrong}");
@@ -333,8 +333,8 @@ fn dashboard_requires_login_and_enforces_roles() {
         let headers = [("cookie", cookie), ("origin", own.as_str())];
         http_with(at, method, path, &headers, None).unwrap()
     };
-    assert!(ask("GET", "/", &reader).body.contains("shop-a"));
-    assert_eq!(ask("GET", "/v1/fleet", &reader).status, 200);
+    assert!(ask("GET", "/", &reader).body.contains("id=\"content\""));
+    assert!(ask("GET", "/v1/fleet", &reader).body.contains("shop-a"));
     let back = "/v1/rules/shop-a/rollback?to=1";
     assert_eq!(ask("POST", back, &reader).status, 403);
     assert_eq!(ask("POST", "/v1/rules/blog/rollback?to=1", &writer).status, 403, "her prefix");
