@@ -73,6 +73,7 @@ class Setting:
         subprocess.run(
             ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
              "-nodes", "-days", "2", "-subj", f"/CN={NAME}", "-keyout", key, "-out", chain,
+             "-addext", "basicConstraints=critical,CA:FALSE",
              "-addext", f"subjectAltName=DNS:{NAME},DNS:localhost,IP:127.0.0.1"],
             check=True, capture_output=True)
         self.certificate.write_bytes(chain.read_bytes() + key.read_bytes())
