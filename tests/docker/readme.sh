@@ -58,7 +58,7 @@ printed ' (fra|iad|sin)[12] +(fra|iad|sin) +live ' 11
 
 # The dashboard, as a browser logs in.
 curl -sf -c "$scratch/cookies" -d "token=${TOKEN:?}" http://127.0.0.1:7401/login >/dev/null
-curl -sf -b "$scratch/cookies" http://127.0.0.1:7401/ >"$scratch/printed"
+curl -sf -b "$scratch/cookies" http://127.0.0.1:7401/v1/fleet >"$scratch/printed"
 printed 'sin2'
 [ "$(curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:8081/admin)" = 401 ] ||
     fail "the containers do not have the site of the demo"
