@@ -54,12 +54,13 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
     message.cache = cache.and_then(|cache| fitting_cache(cache, &mut left));
 
     // Fill the rest with rules.
-    let fitting = rules.iter().map_while(|rule| {
-        left = left.checked_sub(rule.encoded_len() + ENTRY_BYTES)?;
-        Some(())
-    });
-    let count = fitting.count();
-    message.rules.extend(rules.drain(..count));
+    let mut fitting = 0;
+    for rule in &rules {
+        let Some(rest) = left.checked_sub(rule.encoded_len() + ENTRY_BYTES) else { break };
+        left = rest;
+        fitting += 1;
+    }
+    message.rules.extend(rules.drain(..fitting));
 
     message.outcomes = outcomes.map(|outcomes| proto::OutcomeSummary {
         more_rules: codecs::fitting(rules.into_iter(), MORE_RULES_BYTES),
