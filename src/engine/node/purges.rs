@@ -106,7 +106,7 @@ impl Engine {
         let Some(positions) = update.positions else { return };
         let missing = self.purges.logs.page_after(&positions);
         if !missing.is_empty() {
-            self.purge_effect(PurgeEffect::AdoptionRequest(missing));
+            self.purge_effect(PurgeEffect::SendToOrchestrator(missing));
             // The report makes the orchestrator ask for the next page.
             self.report_due = true;
         }

@@ -76,7 +76,7 @@ impl TargetFaultKind<'_> {
             ),
             TargetFaultKind::NameGone => (
                 ProblemKind::TargetNameGone,
-                format!("restore the DNS record of {}, or fix the target", address.host.as_str()),
+                format!("restore the DNS record of {}, or fix the target", address.host),
             ),
             TargetFaultKind::Ejected => (
                 ProblemKind::TargetEjected,

@@ -58,7 +58,7 @@ pub enum PurgeEffect {
         since: PurgePositions,
     },
     /// Send batches to the orchestrator, which has asked for them.
-    AdoptionRequest(Vec<Arc<PurgeBatch>>),
+    SendToOrchestrator(Vec<Arc<PurgeBatch>>),
     /// Store a batch of this node's own log, and then answer the requests.
     Issued {
         /// The batch to store.

@@ -111,7 +111,7 @@ impl PurgeEffects {
                     let _ = messages.send(DriverMessage::input(input)).await;
                 });
             }
-            PurgeEffect::AdoptionRequest(batches) => {
+            PurgeEffect::SendToOrchestrator(batches) => {
                 follow.send(FromNode::Purges(PurgeUpdate { batches, positions: None }));
             }
 

@@ -42,7 +42,7 @@ pub struct Purging {
 pub enum PurgeEvent {
     Seal,
     Report { node: usize, ticket: Ticket, positions: PurgePositions },
-    AdoptionRequest(Vec<Arc<PurgeBatch>>),
+    BatchesFromNode(Vec<Arc<PurgeBatch>>),
     Pull { from: usize, asker: usize, life: u32, since: PurgePositions },
 }
 
@@ -160,8 +160,8 @@ impl SimulatedFleet {
                     self.at(delay, SimEvent::Purge(pull));
                 }
             }
-            PurgeEffect::AdoptionRequest(batches) => {
-                self.send_to_authority(index, PurgeEvent::AdoptionRequest(batches))
+            PurgeEffect::SendToOrchestrator(batches) => {
+                self.send_to_authority(index, PurgeEvent::BatchesFromNode(batches))
             }
             PurgeEffect::Issued { batch, requests } => {
                 for change in requests {
@@ -192,14 +192,14 @@ impl SimulatedFleet {
                 }
                 self.send_batches(node);
             }
-            PurgeEvent::AdoptionRequest(batches) if self.authority.up => {
+            PurgeEvent::BatchesFromNode(batches) if self.authority.up => {
                 for batch in batches {
                     assert!(batch.is_trusted(self.authority.commits.trust()));
                     self.purging.logs.insert(batch);
                 }
                 (0..self.nodes.len()).for_each(|node| self.send_batches(node));
             }
-            PurgeEvent::AdoptionRequest(_) => {}
+            PurgeEvent::BatchesFromNode(_) => {}
             PurgeEvent::Pull { from, asker, life, since } => {
                 let engine = self.nodes[from].engine.as_ref();
                 let batches = engine.map(|engine| engine.purge_logs().page_after(&since));
