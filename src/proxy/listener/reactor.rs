@@ -57,8 +57,6 @@ impl PreparedThread {
         let prepare = move || match Reactor::new(sockets) {
             Ok(reactor) => {
                 if report.send(Ok(())).is_ok() && started.recv().is_ok() {
-                    #[cfg(target_os = "linux")]
-                    raise_allocator_cache();
                     serve(reactor);
                 }
             }
@@ -77,17 +75,6 @@ impl PreparedThread {
         let _ = self.start.send(());
         self.handle
     }
-}
-
-/// Lets jemalloc cache the pieces of an upload for the calling thread. Other systems use their own
-/// allocator.
-#[cfg(target_os = "linux")]
-fn raise_allocator_cache() {
-    use tikv_jemalloc_ctl::{Access, AsName};
-
-    const MAX_CACHED_BYTES: usize = 128 << 10;
-    // A failure only costs speed.
-    let _ = b"thread.tcache.max\0".name().write(MAX_CACHED_BYTES);
 }
 
 #[cfg(test)]

@@ -298,7 +298,7 @@ fn binary_embeds_jemalloc_settings() {
     let output = binary().arg("version").env("_RJEM_MALLOC_CONF", "confirm_conf:true").output();
     let said = String::from_utf8(output.unwrap().stderr).unwrap();
     let own = said.lines().find(|line| line.contains("the global variable malloc_conf)"));
-    assert!(own.is_some_and(|line| line.contains("tcache_max:2048")), "{said}");
+    assert!(own.is_some_and(|line| line.contains("tcache_max:131072")), "{said}");
 }
 
 #[test]
