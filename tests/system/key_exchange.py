@@ -32,6 +32,8 @@ PEERS = [
     (["-groups", "X25519:P-256:P-384"], "X25519"),
     (["-tls1_2"], "X25519"),
 ]
+P384_FIRST = (["-groups", "P-384:X25519"], "secp384r1")
+QUIC = ["-quic", "-alpn", "h3"]
 
 
 def find_openssl():
@@ -69,7 +71,7 @@ def check_node(binary, openssl, folder, kind):
     server = ["stdbuf", "-o0", openssl, "s_server", "-trace", "-www", "-accept", target,
               "-cert", certificate, "-key", key]
     with running(node, secure):
-        for options, group in [*PEERS, (["-quic", "-alpn", "h3"], HYBRID)]:
+        for options, group in [*PEERS, P384_FIRST, (QUIC, HYBRID), ([*QUIC, *PEERS[1][0]], "X25519")]:
             expect(f"{kind}, client {options}", output(*client, *options), group)
         # The last target shows that the node offers the hybrid group again after one that lacked it.
         for options, group in [*PEERS[:2], *reversed(PEERS)]:
@@ -87,7 +89,7 @@ def check_control_port(binary, openssl, folder):
     orchestrator = [binary, "orchestrator", "--data", folder, "--grpc-listen", address,
                     "--http-listen", free_address(), "--advertise", address]
     with running(orchestrator, address):
-        for options, group in PEERS[:2]:
+        for options, group in [*PEERS[:2], P384_FIRST]:
             trace = output(openssl, "s_client", "-trace", "-connect", address, *options)
             expect(f"orchestrator, client {options}", trace, group)
 

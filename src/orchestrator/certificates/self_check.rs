@@ -189,6 +189,7 @@ mod tests {
     use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
+    use tradewind_platform::tls::server::OfferedGroups;
     use tradewind_platform::tls::store::Certificates;
 
     use super::*;
@@ -295,7 +296,8 @@ mod tests {
     async fn acme_self_check_follows_only_https_redirects_to_same_host() {
         let certificates = Certificates::of_fleet();
         certificates.set_fleet_has_none(true);
-        let tls = TlsAcceptor::from(certificates.choose(None).unwrap().config());
+        let tls =
+            TlsAcceptor::from(certificates.choose(None).unwrap().config(OfferedGroups::Usual));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         tokio::spawn(async move {

@@ -19,7 +19,7 @@ use super::client::{HttpClient, HttpClientOptions, HttpError};
 use super::dialer::{AddressFilter, DialDestination, HttpDialer};
 use super::stream::IoStream;
 use crate::tls::certified_key;
-use crate::tls::server::{self, TlsPortKind};
+use crate::tls::server::{self, OfferedGroups, TlsPortKind};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -44,7 +44,8 @@ impl PrivateCa {
         let leaf = leaf.signed_by(&key, &Issuer::from_params(&ca, &ca_key)).unwrap();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let certified = certified_key::from_der(vec![leaf.der().clone()], key).unwrap();
-        let config = server::config(TlsPortKind::Tcp, SingleCertAndKey::from(certified)).unwrap();
+        let certificate = SingleCertAndKey::from(certified);
+        let config = server::config(&TlsPortKind::Tcp, OfferedGroups::Usual, certificate).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("ca.pem");
         // Editors on Windows add a byte-order mark.

@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 
 use super::tls::{CertifiedPeer, ControlTls};
+use crate::tls::server::OfferedGroups;
 use crate::tls::store::Certificates;
 
 /// An accepted connection.
@@ -38,14 +39,14 @@ pub struct ControlPortTls {
 
 impl ControlPortTls {
     /// The configuration for a client that requests this server name.
-    fn config(&self, name: Option<&str>) -> Option<Arc<ServerConfig>> {
-        let of_cluster = self.cluster.as_ref().and_then(|tls| tls.server());
+    fn config(&self, name: Option<&str>, groups: OfferedGroups) -> Option<Arc<ServerConfig>> {
+        let of_cluster = self.cluster.as_ref().and_then(|tls| tls.server_offering(groups));
         let Some(file) = self.files.as_ref().and_then(|files| files.choose(name)) else {
             return of_cluster;
         };
 
         let is_requested = name != Some(CLUSTER_SERVER_NAME) && file.suits(name);
-        if is_requested || of_cluster.is_none() { Some(file.config()) } else { of_cluster }
+        if is_requested || of_cluster.is_none() { Some(file.config(groups)) } else { of_cluster }
     }
 
     async fn handshake(
@@ -53,7 +54,8 @@ impl ControlPortTls {
         stream: TcpStream,
     ) -> io::Result<(ServerStream, Option<CertifiedPeer>)> {
         let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let config = self.config(started.client_hello().server_name());
+        let groups = OfferedGroups::for_client(&started.client_hello());
+        let config = self.config(started.client_hello().server_name(), groups);
         let config = config.ok_or(io::ErrorKind::Unsupported)?;
 
         let stream = match started.into_stream(config).into_fallible().await {
@@ -76,7 +78,7 @@ pub async fn accept(
     stream: TcpStream,
     tls: &ControlPortTls,
 ) -> io::Result<(ServerStream, Option<CertifiedPeer>)> {
-    if tls.config(None).is_none() {
+    if tls.config(None, OfferedGroups::Usual).is_none() {
         return Ok((ServerStream::Plain(stream), None));
     }
 

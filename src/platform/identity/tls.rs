@@ -26,7 +26,7 @@ use super::authority::certified;
 use super::name::{Identity, Role};
 use crate::tls::certified_key;
 use crate::tls::client::{self, ServerTrust};
-use crate::tls::server::{self, TlsPortKind};
+use crate::tls::server::{OfferedGroups, ServerConfigs, TlsPortKind};
 use crate::tls::x509::X509;
 
 /// A certificate chain with its private key.
@@ -59,8 +59,8 @@ pub struct ControlTls {
 struct ControlTlsConfigs {
     credentials: Option<ClusterCredentials>,
     client: Arc<ClientConfig>,
-    /// The server configuration, or `None` if there are no credentials.
-    server: Option<Arc<ServerConfig>>,
+    /// The server configurations, or `None` if there are no credentials.
+    server: Option<ServerConfigs>,
 }
 
 impl ControlTls {
@@ -100,8 +100,13 @@ impl ControlTls {
         self.current.load().client.clone()
     }
 
+    /// The server configuration for the programs of the cluster, none of which prefers P-384.
     pub fn server(&self) -> Option<Arc<ServerConfig>> {
-        self.current.load().server.clone()
+        self.server_offering(OfferedGroups::Usual)
+    }
+
+    pub(super) fn server_offering(&self, groups: OfferedGroups) -> Option<Arc<ServerConfig>> {
+        Some(self.current.load().server.as_ref()?.offering(groups))
     }
 
     pub fn has_certificate(&self) -> bool {
@@ -153,12 +158,8 @@ impl ControlTlsConfigs {
         let certified = certified_key::from_der(own.chain.clone(), key)?;
         let client = client::config(trust, Some(certified.clone()))?;
         let server =
-            server::config(TlsPortKind::Control(verifier), SingleCertAndKey::from(certified))?;
-        Ok(ControlTlsConfigs {
-            credentials,
-            client: Arc::new(client),
-            server: Some(Arc::new(server)),
-        })
+            ServerConfigs::new(&TlsPortKind::Control(verifier), SingleCertAndKey::from(certified))?;
+        Ok(ControlTlsConfigs { credentials, client: Arc::new(client), server: Some(server) })
     }
 }
 

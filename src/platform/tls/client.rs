@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::aws_lc_rs;
 use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
@@ -12,9 +11,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::certified_key::{CertificateError, UnusableFile};
+use super::key_shares::UsualKeyShares;
 use super::pem::Pem;
 use super::roots;
-use super::sessions::ClientSessions;
 use super::unverified::AnyCertificate;
 use super::verifier::PrivateCaVerifier;
 use super::x509::X509;
@@ -149,6 +148,6 @@ pub(crate) fn config_with(
         None => builder.with_no_client_auth(),
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
     };
-    config.resumption = Resumption::store(Arc::new(ClientSessions::default()));
+    config.kx_selector = &UsualKeyShares;
     Ok(config)
 }

@@ -3,8 +3,8 @@
 //! - `pem`, `der` and `x509` read the formats.
 //! - `files` finds certificate files, `file_watch` detects their changes, and `certified_key` pairs
 //!   a chain with its key.
-//! - `client` and `server` build the configurations, and `sessions` holds what a client remembers
-//!   of servers.
+//! - `client` and `server` build the configurations, and `key_shares` chooses the keys that a
+//!   client offers first.
 //! - `verifier` and `pinned` check servers against the configured certificates.
 //! - `certificate_request` asks clients for a certificate, which `client_certificates`, `version1`
 //!   and `fingerprints` check.
@@ -21,13 +21,13 @@ mod distinguished_name;
 pub mod file_watch;
 pub mod files;
 pub mod fingerprints;
+mod key_shares;
 mod name_constraints;
 pub mod on_demand;
 pub mod pem;
 mod pinned;
 mod roots;
 pub mod server;
-mod sessions;
 pub mod store;
 mod unverified;
 pub mod upload;

@@ -31,7 +31,7 @@ use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
 use crate::tls::file_watch::FileWatch;
 use crate::tls::files::{certificate_files, certificate_inputs};
 use crate::tls::on_demand::Demand;
-use crate::tls::server::{self, TlsPortKind};
+use crate::tls::server::{self, OfferedGroups, ServerConfigs, TlsPortKind};
 use crate::tls::x509::X509;
 
 /// The certificates of a node, which can be reloaded.
@@ -90,7 +90,7 @@ pub struct Certificate {
     /// When the certificate expires, in seconds since 1970.
     expires: u64,
     key: Arc<CertifiedKey>,
-    config: Arc<ServerConfig>,
+    configs: ServerConfigs,
     /// The ticket keys for hosts that ask for a client certificate.
     asking_tickets: OnceLock<Result<Arc<dyn ProducesTickets>, rustls::Error>>,
 }
@@ -310,17 +310,26 @@ impl Certificates {
 
 impl SelectedCertificate {
     /// The TLS configuration of this connection.
-    pub fn config(&self) -> Arc<ServerConfig> {
-        self.certificate.config.clone()
+    pub fn config(&self, groups: OfferedGroups) -> Arc<ServerConfig> {
+        self.certificate.configs.offering(groups)
+    }
+
+    /// The certificate's chain and private key.
+    pub fn key(&self) -> Arc<CertifiedKey> {
+        self.certificate.key.clone()
     }
 
     /// Builds a TLS configuration for this connection that requests a client certificate from the
     /// CAs with these names.
-    pub fn asking_config(&self, names: &[Arc<[u8]>]) -> Result<Arc<ServerConfig>, rustls::Error> {
+    pub fn asking_config(
+        &self,
+        groups: OfferedGroups,
+        names: &[Arc<[u8]>],
+    ) -> Result<Arc<ServerConfig>, rustls::Error> {
         let Certificate { key, asking_tickets, .. } = &*self.certificate;
         let tickets = asking_tickets.get_or_init(Ticketer::new).clone()?;
         let port = TlsPortKind::TcpAsking(Arc::new(CertificateRequest::new(names, tickets)));
-        server::config(port, SingleCertAndKey::from(key.clone())).map(Arc::new)
+        server::config(&port, groups, SingleCertAndKey::from(key.clone())).map(Arc::new)
     }
 
     /// The name that the client has requested, in lower case.
@@ -536,7 +545,7 @@ fn parse(
     let (begins, expires) = certificate.validity();
 
     let key = Arc::new(certified);
-    let config = server::config(TlsPortKind::Tcp, SingleCertAndKey::from(key.clone()))
+    let configs = ServerConfigs::new(&TlsPortKind::Tcp, SingleCertAndKey::from(key.clone()))
         .map_err(CertificateError::Tls)?;
 
     Ok(Certificate {
@@ -550,7 +559,7 @@ fn parse(
         begins,
         expires,
         key,
-        config: Arc::new(config),
+        configs,
         asking_tickets: OnceLock::new(),
     })
 }
@@ -566,7 +575,7 @@ fn self_signed() -> Option<Certificate> {
 /// Builds a configuration that refuses every handshake with an alert, for use while there is no
 /// certificate.
 pub fn refusal() -> Result<Arc<ServerConfig>, rustls::Error> {
-    server::config(TlsPortKind::Tcp, NoCertificate).map(Arc::new)
+    server::config(&TlsPortKind::Tcp, OfferedGroups::Usual, NoCertificate).map(Arc::new)
 }
 
 #[derive(Debug)]
@@ -685,7 +694,7 @@ mod tests {
         certificates.set_fleet(&[issued("shop.example")]);
         assert_eq!([&shop, &blog].map(Arc::strong_count), [2, 1]);
         assert!(connection.serves("shop.example") && !connection.serves("blog.example"));
-        assert!(!connection.config().session_storage.can_cache());
+        assert!(!connection.config(OfferedGroups::Usual).session_storage.can_cache());
     }
 
     #[test]

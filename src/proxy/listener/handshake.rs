@@ -14,6 +14,7 @@ use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 use tradewind_model::reports::connections::ConnectionFault;
 use tradewind_model::rule::passthrough::Carried;
+use tradewind_platform::tls::server::OfferedGroups;
 use tradewind_platform::tls::store::{Certificates, SelectedCertificate, refusal};
 
 use crate::downstream::stall_guard::StallGuard;
@@ -276,10 +277,11 @@ fn handshake_settings(
 ) -> Result<HandshakeSettings, rustls::Error> {
     let name = identity.requested_name();
     let asks = routes.asks_for_certificate(port, name);
+    let groups = OfferedGroups::for_client(hello);
     let mut config = if asks {
-        identity.asking_config(&routes.client_authority_names(port, name))?
+        identity.asking_config(groups, &routes.client_authority_names(port, name))?
     } else {
-        identity.config()
+        identity.config(groups)
     };
 
     let tcp = routes.passthrough(port, name).filter(|it| it.carried == Carried::TerminatedTls);

@@ -18,7 +18,7 @@ use rustls::sign::CertifiedKey;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tradewind_platform::tls::server;
-use tradewind_platform::tls::server::TlsPortKind;
+use tradewind_platform::tls::server::{OfferedGroups, TlsPortKind};
 use tradewind_platform::tls::store::Certificates;
 
 use super::congestion::TolerantCubicFactory;
@@ -195,7 +195,13 @@ impl Drop for HandshakeGuard {
 
 /// Builds the TLS configuration, which looks up the current certificate for each handshake.
 fn tls(certificates: Arc<Certificates>) -> Result<QuicServerConfig, rustls::Error> {
-    let config = server::config(TlsPortKind::Quic, CertificateResolver(certificates))?;
+    // quinn needs the configuration before the ClientHello is read. With P-384, every client without
+    // a post-quantum key would need another round trip. A client that has only P-384 can use TCP.
+    let config = server::config(
+        &TlsPortKind::Quic,
+        OfferedGroups::Usual,
+        CertificateResolver(certificates),
+    )?;
     QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()))
 }
 
@@ -204,7 +210,7 @@ struct CertificateResolver(Arc<Certificates>);
 
 impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0.choose(hello.server_name())?.config().cert_resolver.resolve(hello)
+        Some(self.0.choose(hello.server_name())?.key())
     }
 }
 

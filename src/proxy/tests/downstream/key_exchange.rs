@@ -1,25 +1,32 @@
-//! The post-quantum key exchange with clients, targets and other nodes, and peers that lack it.
+//! The choice of the key exchange with clients, targets and other nodes, and its round trips.
 
-use std::net::SocketAddr;
+use std::assert_matches;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use quinn::crypto::rustls::QuicClientConfig;
-use rustls::HandshakeKind::{Full, FullWithHelloRetryRequest};
+use rustls::HandshakeKind::{Full, FullWithHelloRetryRequest, Resumed};
 use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp384r1};
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::client::{
+    ClientSessionMemoryCache, ClientSessionStore, KeyShareSelection, KeyShareSelector, Resumption,
+    WebPkiServerVerifier,
+};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     ClientConfig, ClientConnection, CommonState, Connection, HandshakeKind, NamedGroup,
-    RootCertStore, ServerConfig, ServerConnection, SupportedProtocolVersion,
+    RootCertStore, ServerConfig, ServerConnection, StreamOwned, SupportedProtocolVersion,
 };
 use tempfile::TempDir;
-use tokio::net::UdpSocket;
+use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
+use tradewind_platform::identity::stream::{ControlPortTls, accept};
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::client_files::ClientFiles;
 use tradewind_platform::tls::store::Certificates;
@@ -37,6 +44,18 @@ const NAME: &str = "shop.example";
 const CURRENT: &[NamedGroup] = &[X25519MLKEM768, X25519, secp256r1, secp384r1];
 /// The groups of a browser without post-quantum keys, in its order.
 const CLASSIC: &[NamedGroup] = &[X25519, secp256r1, secp384r1];
+/// The groups of a target without post-quantum keys that accepts a client's key for X25519. A rustls
+/// server that has P-384 would ask for that instead.
+const CLASSIC_TARGET: &[NamedGroup] = &[X25519, secp256r1];
+/// The groups of TLS 1.3 clients, each with the group that a server must choose.
+const CHOICES: [(&[NamedGroup], NamedGroup); 6] = [
+    (CURRENT, X25519MLKEM768),
+    (CLASSIC, X25519),
+    (&[secp256r1, secp384r1], secp256r1),
+    (&[secp384r1], secp384r1),
+    (&[secp384r1, X25519], secp384r1),
+    (&[X25519MLKEM768, secp384r1, X25519], X25519MLKEM768),
+];
 
 fn provider(groups: &[NamedGroup]) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
@@ -53,16 +72,20 @@ fn certificate() -> (TempDir, PathBuf) {
     (directory, file)
 }
 
+fn roots(file: &Path) -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(file).unwrap()).unwrap();
+    roots
+}
+
 fn client(
     file: &Path,
     version: &'static SupportedProtocolVersion,
     groups: &[NamedGroup],
 ) -> ClientConfig {
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(file).unwrap()).unwrap();
     let builder = ClientConfig::builder_with_provider(provider(groups));
     let builder = builder.with_protocol_versions(&[version]).unwrap();
-    builder.with_root_certificates(roots).with_no_client_auth()
+    builder.with_root_certificates(roots(file)).with_no_client_auth()
 }
 
 fn server(
@@ -70,9 +93,17 @@ fn server(
     version: &'static SupportedProtocolVersion,
     groups: &[NamedGroup],
 ) -> Arc<ServerConfig> {
+    server_with(file, version, provider(groups))
+}
+
+fn server_with(
+    file: &Path,
+    version: &'static SupportedProtocolVersion,
+    provider: Arc<CryptoProvider>,
+) -> Arc<ServerConfig> {
     let chain = vec![CertificateDer::from_pem_file(file).unwrap()];
     let key = PrivateKeyDer::from_pem_file(file).unwrap();
-    let builder = ServerConfig::builder_with_provider(provider(groups));
+    let builder = ServerConfig::builder_with_provider(provider);
     let builder = builder.with_protocol_versions(&[version]).unwrap();
     Arc::new(builder.with_no_client_auth().with_single_cert(chain, key).unwrap())
 }
@@ -111,22 +142,105 @@ fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> (NamedGrou
     outcome(&from)
 }
 
+/// Performs a handshake over a socket.
+fn handshake_over(mut socket: TcpStream, client: ClientConfig) -> (NamedGroup, HandshakeKind) {
+    let mut connection = ClientConnection::new(Arc::new(client), NAME.try_into().unwrap()).unwrap();
+    connection.complete_io(&mut socket).unwrap();
+    outcome(&connection)
+}
+
 #[test]
 fn client_negotiates_best_key_exchange_without_hello_retry() {
     let (_directory, file) = certificate();
     let proxy = proxy(&file, 1);
-    for (version, groups, expected) in [
-        (&TLS13, CURRENT, X25519MLKEM768),
-        (&TLS13, CLASSIC, X25519),
-        (&TLS13, &[secp256r1, secp384r1], secp256r1),
-        (&TLS13, &[secp384r1], secp384r1),
-        (&TLS12, CURRENT, X25519),
-    ] {
-        let config = Arc::new(client(&file, version, groups));
-        let mut connection = ClientConnection::new(config, NAME.try_into().unwrap()).unwrap();
-        connection.complete_io(&mut proxy.client()).unwrap();
-        assert_eq!(outcome(&connection), (expected, Full), "{version:?} with {groups:?}");
+    for (groups, expected) in CHOICES {
+        let outcome = handshake_over(proxy.client(), client(&file, &TLS13, groups));
+        assert_eq!(outcome, (expected, Full), "{groups:?}");
     }
+    for (groups, expected) in [(CURRENT, X25519), (&[X25519MLKEM768, secp384r1], secp384r1)] {
+        let outcome = handshake_over(proxy.client(), client(&file, &TLS12, groups));
+        assert_eq!(outcome, (expected, Full), "TLS 1.2 with {groups:?}");
+    }
+}
+
+#[test]
+fn control_port_negotiates_best_key_exchange_without_hello_retry() {
+    let (_directory, file) = certificate();
+    let files = Some(Arc::new(Certificates::read(vec![file.clone()]).unwrap()));
+    let tls = ControlPortTls { cluster: None, files };
+    with_runtime(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (groups, expected) in CHOICES {
+            let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let config = client(&file, &TLS13, groups);
+            let client = std::thread::spawn(move || handshake_over(socket, config));
+
+            // The client may close the connection before the server has sent its tickets.
+            let _connection = accept(listener.accept().await.unwrap().0, &tls).await;
+            assert_eq!(client.join().unwrap(), (expected, Full), "{groups:?}");
+        }
+    });
+}
+
+#[test]
+fn session_is_resumed_after_client_changes_its_groups() {
+    let (_directory, file) = certificate();
+    let proxy = proxy(&file, 1);
+    let verifier =
+        WebPkiServerVerifier::builder_with_provider(roots(&file).into(), provider(CURRENT));
+    let verifier = verifier.build().unwrap();
+
+    for version in [&TLS12, &TLS13] {
+        let first = client(&file, version, CURRENT);
+        for (group, expected) in [(X25519, Full), (secp384r1, Resumed), (X25519, Resumed)] {
+            // rustls offers a session only to a configuration with the same verifier and resolver.
+            let mut config = client(&file, version, &[group]);
+            config.dangerous().set_certificate_verifier(verifier.clone());
+            config.client_auth_cert_resolver = first.client_auth_cert_resolver.clone();
+            config.resumption = first.resumption.clone();
+
+            // The tickets arrive before the response.
+            let connection = ClientConnection::new(Arc::new(config), NAME.try_into().unwrap());
+            let mut stream = StreamOwned::new(connection.unwrap(), proxy.client());
+            stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n").unwrap();
+            stream.read_exact(&mut [0]).unwrap();
+            assert_eq!(stream.conn.handshake_kind(), Some(expected), "{version:?} with {group:?}");
+        }
+    }
+}
+
+/// Makes every server send a HelloRetryRequest.
+#[derive(Debug)]
+struct NoKeyShares;
+
+impl KeyShareSelector for NoKeyShares {
+    fn select_key_shares(
+        &self,
+        _: Option<usize>,
+        _: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        KeyShareSelection::new()
+    }
+}
+
+#[test]
+fn client_may_withdraw_ticket_of_another_server_after_hello_retry() {
+    let (_directory, file) = certificate();
+    let mut config = client(&file, &TLS13, &[X25519]);
+    config.kx_selector = &NoKeyShares;
+
+    // Get a ticket for a cipher suite with SHA-256.
+    let cipher_suites = vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256];
+    let provider = CryptoProvider { cipher_suites, ..aws_lc_rs::default_provider() };
+    let previous = server_with(&file, &TLS13, Arc::new(provider));
+    for kind in [FullWithHelloRetryRequest, Resumed] {
+        assert_eq!(handshake(Arc::new(config.clone()), previous.clone()), (X25519, kind));
+    }
+
+    // The node chooses the client's first suite, which has SHA-384, so the second ClientHello has no
+    // ticket.
+    let proxy = proxy(&file, 1);
+    assert_eq!(handshake_over(proxy.client(), config), (X25519, FullWithHelloRetryRequest));
 }
 
 #[test]
@@ -135,9 +249,9 @@ fn targets_negotiate_best_key_exchange_without_hello_retry() {
     let tls = ClientFiles::new(std::slice::from_ref(&file), None).unwrap();
     for (version, groups, expected) in [
         (&TLS13, CURRENT, X25519MLKEM768),
-        (&TLS13, CLASSIC, X25519),
+        (&TLS13, CLASSIC_TARGET, X25519),
         (&TLS13, CURRENT, X25519MLKEM768),
-        (&TLS12, CLASSIC, X25519),
+        (&TLS12, CLASSIC_TARGET, X25519),
     ] {
         let outcome = handshake(tls.current().any.clone(), server(&file, version, groups));
         assert_eq!(outcome, (expected, Full), "{version:?} with {groups:?}");
@@ -153,7 +267,8 @@ fn classic_client_hello_fits_in_one_packet() {
     let mut client =
         rustls::ClientConnection::new(config.clone(), "shop.example".try_into().unwrap()).unwrap();
     assert!(client.write_tls(&mut Vec::new()).unwrap() < 1_200);
-    assert_eq!(handshake(config, server(&file, &TLS13, CURRENT)), (X25519, Full));
+    let target = server(&file, &TLS13, &[X25519MLKEM768, X25519, secp256r1]);
+    assert_eq!(handshake(config, target), (X25519, Full));
 }
 
 #[test]
@@ -222,7 +337,10 @@ async fn network(proxy: &TestProxy, fault: Fault) -> (SocketAddr, Arc<AtomicBool
 
 /// A client of QUIC that has only these groups.
 fn quic_client(file: &Path, groups: &[NamedGroup]) -> quinn::Endpoint {
-    let mut tls = client(file, &TLS13, groups);
+    quic_endpoint(client(file, &TLS13, groups))
+}
+
+fn quic_endpoint(mut tls: ClientConfig) -> quinn::Endpoint {
     tls.alpn_protocols = vec![b"h3".to_vec()];
     let tls = Arc::new(QuicClientConfig::try_from(tls).unwrap());
     let mut endpoint = quinn::Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
@@ -233,6 +351,25 @@ fn quic_client(file: &Path, groups: &[NamedGroup]) -> quinn::Endpoint {
 async fn connect(client: &quinn::Endpoint, to: SocketAddr) -> quinn::Connection {
     let connecting = timeout(TEST_TIMEOUT * 3, client.connect(to, NAME).unwrap());
     connecting.await.expect("a handshake in time").unwrap()
+}
+
+#[test]
+fn quic_never_uses_p384() {
+    let (_directory, file) = certificate();
+    let proxy = proxy(&file, 1);
+    let address = proxy.handle.addresses()[0];
+    with_runtime(async {
+        // quinn does not tell the group, but the client remembers it for its next handshake.
+        let sessions = Arc::new(ClientSessionMemoryCache::new(256));
+        let mut tls = client(&file, &TLS13, CLASSIC);
+        tls.resumption = Resumption::store(sessions.clone());
+        connect(&quic_endpoint(tls), address).await;
+        assert_eq!(sessions.kx_hint(&NAME.try_into().unwrap()), Some(X25519));
+
+        let only_p384 = quic_client(&file, &[secp384r1]);
+        let refused = timeout(TEST_TIMEOUT, only_p384.connect(address, NAME).unwrap()).await;
+        assert_matches!(refused, Ok(Err(quinn::ConnectionError::ConnectionClosed(_))));
+    });
 }
 
 #[test]
