@@ -238,6 +238,14 @@ impl<'de> Visitor<'de> for TreeVisitor {
         Ok(Tree::Number(Number::from(number)))
     }
 
+    fn visit_u128<E: Error>(self, number: u128) -> Result<Tree, E> {
+        self.visit_f64(number as f64)
+    }
+
+    fn visit_i128<E: Error>(self, number: i128) -> Result<Tree, E> {
+        self.visit_f64(number as f64)
+    }
+
     fn visit_f64<E: Error>(self, number: f64) -> Result<Tree, E> {
         Number::from_f64(number)
             .map(Tree::Number)

@@ -3,20 +3,21 @@
 //! The text is parsed a second time, but only if it has problems. If that fails, the problems are
 //! reported without line numbers.
 
-use std::fmt;
-
-use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, de};
 use serde_saphyr::Spanned;
 use tradewind_model::text::file_text::copied;
 
 use crate::schema::problems::Problems;
+use crate::schema::spanned_tree::SpannedTree;
 use crate::schema::tree::pointer_keys;
+
+/// The most values in a file whose problems get line numbers. Each takes about 100 bytes.
+const MAX_NODES: usize = 250_000;
 
 /// Formats each problem of a file as a line such as `rules.yaml:7: /data/match: …`.
 pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<String> {
+    let options = serde_saphyr::options! { budget: serde_saphyr::budget! { max_nodes: MAX_NODES } };
     let documents: Vec<Spanned<SpannedTree>> =
-        serde_saphyr::from_multiple(text).unwrap_or_default();
+        serde_saphyr::from_multiple_with_options(text, options).unwrap_or_default();
     let listed = problems.list().iter().map(|problem| {
         // Add no line number to a problem with the whole text. A syntax error, for example, states
         // its own position.
@@ -39,13 +40,6 @@ pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<Stri
     lines
 }
 
-/// The structure of a document, with the source position of each key and list item.
-enum SpannedTree {
-    Leaf,
-    List(Vec<Spanned<SpannedTree>>),
-    Map(Vec<(Spanned<String>, SpannedTree)>),
-}
-
 /// The line of the innermost part that a JSON pointer leads to.
 fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
     // Find the document or the rule at which the pointer starts.
@@ -54,7 +48,7 @@ fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
         [lone] => lone,
         // Rules are numbered across all documents, except for rules that are keyed by id.
         _ => {
-            let rules = documents.iter().filter(|document| !document.value.has_rules_by_id());
+            let rules = documents.iter().filter(|document| !has_rules_by_id(&document.value));
             let mut rules = rules.flat_map(|document| match &document.value {
                 SpannedTree::List(items) => items.iter().collect(),
                 _ => vec![document],
@@ -68,7 +62,7 @@ fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
     let mut part = &first.value;
     for key in keys {
         match part {
-            SpannedTree::Leaf => break,
+            SpannedTree::Leaf | SpannedTree::LongInteger => break,
             SpannedTree::List(items) => {
                 let Some(item) = key.parse().ok().and_then(|at: usize| items.get(at)) else {
                     break;
@@ -81,7 +75,7 @@ fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
                 let found = entries.iter().rev().find(|(name, _)| name.value == key);
                 let Some((name, value)) = found else { break };
                 line = name.referenced.line();
-                part = value;
+                part = &value.value;
             }
         }
     }
@@ -89,72 +83,14 @@ fn line_of(documents: &[Spanned<SpannedTree>], pointer: &str) -> Option<u64> {
     (line > 0).then_some(line)
 }
 
-impl SpannedTree {
-    fn has_rules_by_id(&self) -> bool {
-        let SpannedTree::Map(entries) = self else { return false };
-        let has_data = |part: &SpannedTree| match part {
-            SpannedTree::Map(inner) => inner.iter().any(|(key, _)| key.value == "data"),
-            _ => false,
-        };
-        entries.iter().all(|(_, part)| matches!(part, SpannedTree::Map(_)))
-            && entries.iter().any(|(_, part)| has_data(part))
-    }
-}
-
-impl<'de> Deserialize<'de> for SpannedTree {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SpannedTree, D::Error> {
-        deserializer.deserialize_any(PartVisitor)
-    }
-}
-
-struct PartVisitor;
-
-impl<'de> Visitor<'de> for PartVisitor {
-    type Value = SpannedTree;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value")
-    }
-
-    fn visit_unit<E: de::Error>(self) -> Result<SpannedTree, E> {
-        Ok(SpannedTree::Leaf)
-    }
-
-    fn visit_bool<E: de::Error>(self, _: bool) -> Result<SpannedTree, E> {
-        Ok(SpannedTree::Leaf)
-    }
-
-    fn visit_i64<E: de::Error>(self, _: i64) -> Result<SpannedTree, E> {
-        Ok(SpannedTree::Leaf)
-    }
-
-    fn visit_u64<E: de::Error>(self, _: u64) -> Result<SpannedTree, E> {
-        Ok(SpannedTree::Leaf)
-    }
-
-    fn visit_f64<E: de::Error>(self, _: f64) -> Result<SpannedTree, E> {
-        Ok(SpannedTree::Leaf)
-    }
-
-    fn visit_str<E: de::Error>(self, _: &str) -> Result<SpannedTree, E> {
-        Ok(SpannedTree::Leaf)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<SpannedTree, A::Error> {
-        let mut list = Vec::new();
-        while let Some(item) = items.next_element()? {
-            list.push(item);
-        }
-        Ok(SpannedTree::List(list))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<SpannedTree, A::Error> {
-        let mut map = Vec::new();
-        while let Some(entry) = entries.next_entry()? {
-            map.push(entry);
-        }
-        Ok(SpannedTree::Map(map))
-    }
+fn has_rules_by_id(document: &SpannedTree) -> bool {
+    let SpannedTree::Map(entries) = document else { return false };
+    let has_data = |part: &SpannedTree| match part {
+        SpannedTree::Map(inner) => inner.iter().any(|(key, _)| key.value == "data"),
+        _ => false,
+    };
+    entries.iter().all(|(_, part)| matches!(part.value, SpannedTree::Map(_)))
+        && entries.iter().any(|(_, part)| has_data(&part.value))
 }
 
 #[cfg(test)]
@@ -185,6 +121,8 @@ mod tests {
         assert_eq!(lines(json), ["f:4:"]);
         let by_id = "one:\n  data:\n    respond: []\n";
         assert_eq!(lines(by_id), ["f:3:"]);
+        let long = "id: 0x0123456789abcdef0123456789abcdef\ndata:\n  respond: []\n";
+        assert_eq!(lines(long), ["f:3:"]);
         assert_eq!(lines("id: [a"), ["f:"], "the text says where it is");
     }
 

@@ -3,12 +3,15 @@
 //! No schema is applied here. Invariant: the size, the number of values, the depth and the alias
 //! expansions of a text are limited before it is validated.
 
-use serde_saphyr::budget;
+use serde_json::Value;
 use serde_saphyr::options::DuplicateKeyPolicy;
+use serde_saphyr::{Spanned, budget};
 use tradewind_model::limits::{DOCUMENT_ALIASED, DOCUMENT_DEPTH, DOCUMENT_NODES, RULE_TEXT_BYTES};
 use tradewind_model::text::file_text::copied;
 
+use crate::schema::long_integers::{has_long_number, restore_text};
 use crate::schema::problems::{ProblemCode, Problems};
+use crate::schema::spanned_tree::SpannedTree;
 use crate::schema::tree::Tree;
 use crate::wire::counted::{JsonRulesError, count_json};
 
@@ -37,6 +40,21 @@ pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
             parse_yaml(text).map_err(|yaml_error| likelier_error(text, json_error, yaml_error))
         }
     }
+}
+
+/// Parses one YAML document in the dialect of kubectl, where `yes` and `no` are booleans and a
+/// duplicate key is an error.
+pub fn parse_kubectl_yaml(text: &str) -> Result<Value, serde_saphyr::Error> {
+    let options = serde_saphyr::options! {
+        lowercase_radix_prefixes_only: true,
+        with_snippet: false,
+    };
+
+    let mut document: Tree = serde_saphyr::from_str_with_options(text, options.clone())?;
+    if has_long_number(&document) {
+        restore_text(&mut document, &serde_saphyr::from_str_with_options(text, options)?, text);
+    }
+    Ok(Value::from(document))
 }
 
 /// Chooses the error of the format that the author of `text` probably meant.
@@ -83,12 +101,21 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
         // Validation reports duplicate keys later, with their pointers.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
-        emit_comments: false,
+        lowercase_radix_prefixes_only: true,
         with_snippet: false,
     };
 
-    let documents: Vec<Tree> = serde_saphyr::from_multiple_with_options(text, options)
+    let mut documents: Vec<Tree> = serde_saphyr::from_multiple_with_options(text, options.clone())
         .map_err(|error| yaml_problems(text, &error))?;
+
+    if documents.iter().any(has_long_number) {
+        let places: Vec<Spanned<SpannedTree>> =
+            serde_saphyr::from_multiple_with_options(text, options)
+                .map_err(|error| yaml_problems(text, &error))?;
+        for (document, places) in documents.iter_mut().zip(&places) {
+            restore_text(document, places, text);
+        }
+    }
 
     if documents.is_empty() {
         return Err(Problems::whole(ProblemCode::Missing, "no rules found in the input"));
@@ -131,13 +158,58 @@ fn syntax(form: &str, line: u64, column: u64, why: &str) -> Problems {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::wire::yaml::to_yaml;
+
+    const KEY: &str = "0x0123456789abcDEF0123456789abcdef";
+
+    fn documents(text: &str) -> Vec<Value> {
+        parse_text(text).unwrap().into_iter().map(Value::from).collect()
+    }
 
     #[test]
-    fn yaml_parser_accepts_very_long_unquoted_numbers() {
-        let key = "0x0123456789abcdef0123456789abcdef";
-        let expected = Tree::Map(vec![("key".to_owned(), Tree::text(key))]);
-        assert_eq!(parse_text(&format!("key: {key}")).unwrap(), [expected]);
-        parse_text("id: 12345678901234567890123456789012").unwrap();
+    fn long_integers_are_text_unless_they_are_plain_decimals() {
+        let negative = format!("-{KEY}");
+        let binary = format!("0b{}", "1".repeat(65));
+        let beyond_128_bits = format!("{KEY}ff");
+        let texts = [KEY, &negative, &binary, &beyond_128_bits, "1_000000000000000000000", "0XFF"];
+        let numbers = [
+            ("0xFF", json!(255)),
+            ("18446744073709551615", json!(u64::MAX)),
+            ("100000000000000000000000000000000", json!(1e32)),
+            ("-100000000000000000000000000000000", json!(-1e32)),
+            ("1e30", json!(1e30)),
+        ];
+
+        for (written, value) in texts.map(|it| (it, json!(it))).into_iter().chain(numbers) {
+            let text = format!("key: {written}");
+            let expected = json!({ "key": value });
+            assert_eq!(parse_kubectl_yaml(&text).unwrap(), expected);
+            assert_eq!(documents(&to_yaml(&expected).unwrap()), std::slice::from_ref(&expected));
+            assert_eq!(documents(&text), [expected]);
+        }
+    }
+
+    #[test]
+    fn long_integer_keeps_its_text_wherever_it_is() {
+        let text = format!(
+            "\u{feff}---\r\n---\r\ngröße: 1\r\n---\r\nbase: &base {{ key: &key {KEY} }} # é\r\n\
+             list: [1, *key]\r\nmerged: {{ <<: *base, {KEY}: 2 }}\r\n"
+        );
+        let second = json!({
+            "base": { "key": KEY }, "list": [1, KEY], "merged": { "key": KEY, KEY: 2 },
+        });
+        assert_eq!(documents(&text), [json!({ "größe": 1 }), second]);
+    }
+
+    #[test]
+    fn kubectl_dialect_has_more_booleans_and_no_duplicate_keys() {
+        assert_eq!(documents("skip: yes"), [json!({ "skip": "yes" })]);
+        assert_eq!(parse_kubectl_yaml("skip: yes").unwrap(), json!({ "skip": true }));
+
+        let error = parse_kubectl_yaml("token: secret\ntoken: secret").unwrap_err().to_string();
+        assert!(error.contains("duplicate") && !error.contains("secret"), "{error}");
     }
 }

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tradewind_import::kubernetes::api::checked::Checked;
 use tradewind_model::text::file_text;
 use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
+use tradewind_rules::wire::text::parse_kubectl_yaml;
 
 use crate::console::failure::CommandFailure;
 use crate::sync::api::{Api, TokenSource};
@@ -167,9 +168,8 @@ fn parse_file(file: PathBuf) -> Result<KubeconfigSection<Config>, CommandFailure
     let mut section = KubeconfigSection { file, content: Value::Null };
     let text = file_text::decode(read(&section.file)?).map_err(|why| section.wrong(&why))?;
     if !text.trim().is_empty() {
-        section.content = serde_saphyr::from_str(&text).map_err(|error| {
-            section.wrong(&format!("invalid kubeconfig: {}", error.without_snippet()))
-        })?;
+        section.content = parse_kubectl_yaml(&text)
+            .map_err(|error| section.wrong(&format!("invalid kubeconfig: {error}")))?;
     }
 
     section.decoded()

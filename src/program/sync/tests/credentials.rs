@@ -67,6 +67,20 @@ async fn first_kubeconfig_in_list_takes_precedence() {
 }
 
 #[tokio::test]
+async fn unquoted_hexadecimal_token_is_sent_as_written() {
+    const TOKEN: &str = "0x0123456789abcDEF0123456789abcdef";
+    let (_, script) = serve(answers(&[200])).await;
+    let url = script.lock().unwrap().url.clone();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("config");
+    let quoted = config(&url, &json!({ "token": TOKEN })).to_string();
+    std::fs::write(&file, quoted.replace(&format!("\"{TOKEN}\""), &format!(" {TOKEN}"))).unwrap();
+
+    kubeconfig::api(&file).unwrap().get::<Value>("/").await.unwrap();
+    assert_eq!(script.lock().unwrap().credentials, [format!("Bearer {TOKEN}")]);
+}
+
+#[tokio::test]
 async fn exec_plugin_token_is_cached_until_expired_or_rejected() {
     let cases: [(&str, &[u16], &[&str]); 3] = [
         ("2999-01-01T00:00:00Z", &[200, 200], &["t1", "t1"]),
