@@ -78,11 +78,11 @@ fn compile_malloc_conf(out: &Path) -> Result<(), Box<dyn Error>> {
 /// instructions per request, callgrind). They are trimmed every 256 MiB, which is about once a
 /// second under load: with the default of 64 KiB that was every other request (1,100 of 46,300
 /// instructions), with 4 MiB every hundredth, which took ten microseconds more and was in the
-/// slowest hundredth. `tcache_max` includes the pieces of an upload.
-/// It applies to all threads, which costs up to 3 MB.
+/// slowest hundredth. `tcache_max` includes the pieces of an upload. It applies to all threads, which
+/// costs up to 3 MB, because raising it for only one thread needs unsafe code.
 ///
-/// A new connection takes three buffers of 8 KiB, so the cache of that size is larger still: with 100
+/// A new connection takes three buffers of 8 KiB, so the cache of that size is the largest: with 100
 /// of them, 64 new connections at a time cost 4,000 instructions more each.
-const MALLOC_CONF: &str = "background_thread:true,dirty_decay_ms:1000,lg_tcache_nslots_mul:6,\
-    tcache_nslots_small_min:100,tcache_gc_incr_bytes:268435456,tcache_max:131072,\
-    tcache_ncached_max:8192-8192:256";
+const MALLOC_CONF: &str = "background_thread:true,dirty_decay_ms:1000,\
+    tcache_gc_incr_bytes:268435456,tcache_max:131072,\
+    tcache_ncached_max:1-7168:200|8192-8192:256|10240-14336:128";

@@ -299,6 +299,12 @@ fn binary_embeds_jemalloc_settings() {
     let said = String::from_utf8(output.unwrap().stderr).unwrap();
     let own = said.lines().find(|line| line.contains("the global variable malloc_conf)"));
     assert!(own.is_some_and(|line| line.contains("tcache_max:131072")), "{said}");
+
+    // jemalloc silently ignores the options that it has dropped.
+    let settings = own.unwrap().rsplit('"').nth(1).unwrap();
+    for setting in settings.split(',') {
+        assert!(said.contains(&format!("Set conf value: {setting}\n")), "{setting}: {said}");
+    }
 }
 
 #[test]
