@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 300
     steps:
       # The upgrade tests build the previous release.
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
