@@ -5,7 +5,7 @@
 #   docker build --target prebuilt .             takes the one in dist/image/ (see packaging/image.sh)
 #
 # Plain instructions only, so that the classic builder and BuildKit give the same image.
-ARG BASE=rust:1.100-bookworm
+ARG BASE=rust:1.100-trixie
 
 # What both images have in common. The user has a number, because there is no passwd file.
 FROM scratch AS runtime

@@ -62,7 +62,7 @@ services:
     build:
       context: .
       args:
-        BASE: ${TRADEWIND_BASE:-rust:1.100-bookworm}
+        BASE: ${TRADEWIND_BASE:-rust:1.100-trixie}
         PROFILE: ${TRADEWIND_PROFILE:-compose}
     command: ["token", "--out", "/run/tradewind/token"]
     healthcheck: { disable: true }

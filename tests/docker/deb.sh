@@ -22,7 +22,7 @@ RUN apt-get -q update && DEBIAN_FRONTEND=noninteractive apt-get -qy install \\
         --no-install-recommends systemd cloud-init curl bash-completion
 # The test runs the stages of cloud-init itself, and NoCloud reads only local files.
 RUN echo 'datasource_list: [NoCloud]' >/etc/cloud/cloud.cfg.d/99-test.cfg && \\
-    systemctl mask cloud-init-local cloud-init cloud-config cloud-final
+    systemctl mask cloud-init-main cloud-init-local cloud-init-network cloud-init cloud-config cloud-final
 IMAGE
 fi
 
