@@ -31,7 +31,7 @@ use crate::transport::bodies::body::BodyProgress;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::header_presence::HeaderPresence;
 use crate::transport::fields::parent_headers::ParentResult;
-use crate::upstream::pool::Lease;
+use crate::upstream::pool::{Endpoint, Lease};
 
 /// An attempt at a target. Dropping an unfinished attempt records it as cancelled.
 pub(crate) struct TargetAttempt<'r> {
@@ -464,6 +464,21 @@ impl<'r> TargetAttempt<'r> {
     /// targets, because HTTP/2 has no Upgrade.
     pub(crate) fn carries_tunnel(&self, exchange: &Exchange) -> bool {
         exchange.upgrade.is_tunnel() && self.target().endpoint.address.scheme != Scheme::H2c
+    }
+
+    /// The endpoint to which this node connects: the target, a relay or a parent.
+    #[inline]
+    pub(super) fn next_hop(&self) -> &Endpoint {
+        match &self.path {
+            TargetPath::Relay(node) | TargetPath::Parent(node) => &node.endpoint,
+            TargetPath::Direct | TargetPath::Relayed => &self.target().endpoint,
+        }
+    }
+
+    /// Whether this node connects to the target itself.
+    #[inline]
+    pub(super) fn is_last_hop(&self) -> bool {
+        matches!(self.path, TargetPath::Direct | TargetPath::Relayed)
     }
 
     pub(crate) fn upstream(&self) -> &Upstream {

@@ -14,6 +14,7 @@ use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::messages::response;
+use crate::forward::replay_response::ReplayResponse;
 use crate::forward::request_buffering::buffer_body;
 use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::{hedge, plan_loop, retry, target_wait};
@@ -89,29 +90,34 @@ async fn follow_plan(
     // Run the plan, with hedging if it applies.
     let result = if is_hedged {
         // The future is boxed because most rules do not hedge.
-        Box::pin(hedge::run(&mut plan, &mut sender)).await
+        Box::pin(hedge::run(exchange, &mut plan, &mut sender)).await
     } else {
         let first = plan.first(&sender);
         plan_loop::follow(&mut plan, &mut sender, first).await
     };
-    *has_waited = sender.target_wait.has_ended;
+    *has_waited = sender.has_awaited_target();
 
     match result {
-        Ok(response) if sender.asks_for_replay(&response) => sender.stand_in(response),
+        Ok(response) if let Some(replay) = ReplayResponse::of(&response, sender.context()) => {
+            replay.stand_in(response, exchange, sender.attempt_mut())
+        }
         Ok(response) => {
+            let mut times = sender.wait_times();
             if exchange.is_replayed() {
                 // The time before the replay is neither this target's latency nor the node's overhead.
-                let earlier = exchange.begun() - exchange.recorder.begun;
-                sender.waited += earlier;
-                sender.unavailable += earlier;
+                times.add_unavailable(exchange.begun() - exchange.recorder.begun);
             }
-            if !sender.attempt.is_from_parents_cache() {
-                exchange.recorder.target_responded(response.at, sender.waited, sender.unavailable);
+            if !sender.context().attempt.is_from_parents_cache() {
+                exchange.recorder.target_responded(
+                    response.at,
+                    times.waited(),
+                    times.unavailable(),
+                );
             }
-            response::for_client(&mut sender.attempt, response, exchange)
+            response::for_client(sender.attempt_mut(), response, exchange)
         }
         Err(GivenUp { error, .. }) => {
-            let body = sender.body.take(progress).ok_or(error)?;
+            let body = sender.take_body().ok_or(error)?;
             Err(Box::pin(read_unsent_body(body, exchange, error)).await)
         }
     }

@@ -17,6 +17,7 @@ use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, reply};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::messages::response;
+use crate::forward::replay_response::ReplayResponse;
 use crate::forward::selection::first_replica;
 use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::{attempts, plan_loop, retry};
@@ -89,14 +90,16 @@ pub(crate) async fn send(
 
     let first = plan.first(&sender);
     let result = plan_loop::follow(&mut plan, &mut sender, first).await;
-    let waited = sender.waited.saturating_sub(sender.unavailable);
+    let times = sender.wait_times();
+    let waited = times.waited().saturating_sub(times.unavailable());
 
     match result {
-        Ok(answered) if sender.asks_for_replay(&answered) => {
-            Ok((sender.stand_in(answered).map_err(own_failure)?, waited))
+        Ok(answered) if let Some(replay) = ReplayResponse::of(&answered, sender.context()) => {
+            let stand_in = replay.stand_in(answered, exchange, sender.attempt_mut());
+            Ok((stand_in.map_err(own_failure)?, waited))
         }
         Ok(answered) => {
-            Ok((respond(&mut sender.attempt, answered, exchange).map_err(own_failure)?, waited))
+            Ok((respond(sender.attempt_mut(), answered, exchange).map_err(own_failure)?, waited))
         }
         // Respond as the target would over HTTP/1.1, so that the sending node blames neither the
         // target nor this relay.

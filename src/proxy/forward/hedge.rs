@@ -30,6 +30,13 @@ use crate::transport::bodies::body::RequestBody;
 use crate::upstream::connection_auth;
 use crate::upstream::relays::Relay;
 
+/// The first attempt of a hedged request, and its race against a copy.
+struct HedgeRace<'a, 'r> {
+    exchange: &'a Exchange,
+    /// The request's own attempt. Its state moves into a `DetachedAttempt` when the race begins.
+    home: &'a mut TargetAttempt<'r>,
+}
+
 /// Records the hedging result of a late request when dropped, even if the client disconnects during
 /// the race.
 struct LateRequest<'e> {
@@ -94,40 +101,36 @@ pub(super) fn applies(rule: &ActiveRule, exchange: &Exchange, body: &RequestBody
 
 /// Runs the first attempt of a request, and sends a copy if the response is late. After a failure,
 /// the plan takes over.
-pub(super) async fn run(plan: &mut Plan<'_>, sender: &mut Sender<'_>) -> AttemptResult {
-    let exchange = sender.exchange;
-    let hedging = Hedging(&sender.attempt.route.payload.stats.selector);
+pub(super) async fn run(
+    exchange: &Exchange,
+    plan: &mut Plan<'_>,
+    sender: &mut Sender<'_>,
+) -> AttemptResult {
+    let attempt = sender.context().attempt;
+    let hedging = Hedging(&attempt.route.payload.stats.selector);
     let begun = Instant::now();
 
     // Send the request without hedging while the rule has too few latency samples.
-    let Some(delay) = hedging.delay(&sender.attempt.target().cell) else {
+    let Some(delay) = hedging.delay(&attempt.target().cell) else {
         let first = plan.first(sender);
         let result = plan_loop::follow(plan, sender, first).await;
-        if plan.tried().is_empty() && !sender.target_wait.has_ended {
-            earn(&sender.attempt, &result, begun.elapsed());
+        if plan.tried().is_empty() && !sender.has_awaited_target() {
+            earn(sender.context().attempt, &result, begun.elapsed());
         }
         return result;
     };
 
-    // Race a copy after the delay, and adopt the winning attempt.
-    let ended = sender.attempt.run_with_copy_after(delay, exchange, plan).await;
+    // Race a copy after the delay.
+    let mut race = HedgeRace { exchange, home: sender.attempt_mut() };
+    let ended = race.run_with_copy_after(delay, plan).await;
     earn(&ended.attempt, &ended.result, ended.took);
     exchange.recorder.adopt_attempt(&ended.recorder, ended.attempt.index);
-    sender.waited += begun.elapsed();
-    sender.attempt = ended.attempt;
 
-    // Return an acceptable response, or let the plan decide on a retry.
-    let path = Relay::path_of(sender.attempt.path.node().map(|it| &**it));
-    let failure = match ended.result {
-        Ok(mut response) => {
-            let Some(failure) = sender.review(&mut response, plan) else { return Ok(response) };
-            sender.hold(response);
-            failure
-        }
-        Err(GivenUp { error, failure }) => {
-            sender.last_error = error;
-            failure
-        }
+    // Adopt the winning attempt. Return an acceptable response, or let the plan decide on a retry.
+    let path = Relay::path_of(ended.attempt.path.node().map(|it| &**it));
+    let failure = match sender.adopt(ended.attempt, ended.result, begun.elapsed(), plan) {
+        Ok(response) => return Ok(response),
+        Err(failure) => failure,
     };
 
     let next = plan.after_hedge(path, failure, sender.timing(), sender);
@@ -141,44 +144,40 @@ fn earn(attempt: &TargetAttempt<'_>, result: &AttemptResult, took: Duration) {
     }
 }
 
-impl<'r> TargetAttempt<'r> {
+impl<'r> HedgeRace<'_, 'r> {
     async fn run_with_copy_after(
         &mut self,
         delay: Duration,
-        exchange: &Exchange,
         plan: &mut Plan<'_>,
     ) -> EndedAttempt<'r> {
+        let exchange = self.exchange;
         let interim = exchange.interim.as_ref().map(|_| Rc::default());
         let own = Exchange { interim, parent: exchange.parent.clone(), ..exchange.for_attempt() };
-        let mut first = DetachedAttempt::start(self, own, None);
-        if let Ok(ended) = timeout(delay, self.wait_alone(&mut first, exchange)).await {
+        let mut first = DetachedAttempt::start(self.home, own, None);
+        if let Ok(ended) = timeout(delay, self.wait_alone(&mut first)).await {
             return ended;
         }
 
-        let rule = &self.route.payload;
+        let rule = &self.home.route.payload;
         let mut late = LateRequest { exchange, rule, result: HedgeResult::Withheld };
-        let Some(copy) = self.start_copy(exchange, plan) else {
+        let Some(copy) = self.start_copy(plan) else {
             drop(late);
-            return self.wait_alone(&mut first, exchange).await;
+            return self.wait_alone(&mut first).await;
         };
 
         late.result = HedgeResult::Lost;
-        let ended = self.race(first, copy, exchange, plan).await;
-        if ended.attempt.index != self.index {
+        let ended = self.race(first, copy, plan).await;
+        if ended.attempt.index != self.home.index {
             late.result = HedgeResult::Won;
         }
         ended
     }
 
     /// Waits for the first attempt while no copy is running, and forwards its early hints.
-    async fn wait_alone(
-        &self,
-        first: &mut DetachedAttempt,
-        exchange: &Exchange,
-    ) -> EndedAttempt<'r> {
+    async fn wait_alone(&self, first: &mut DetachedAttempt) -> EndedAttempt<'r> {
         poll_fn(|cx| {
-            let polled = first.poll(self, cx);
-            if let (Some(client), Some(hints)) = (&exchange.interim, &first.exchange.interim) {
+            let polled = first.poll(self.home, cx);
+            if let (Some(client), Some(hints)) = (&self.exchange.interim, &first.exchange.interim) {
                 client.take_from(hints);
             }
             polled
@@ -188,13 +187,14 @@ impl<'r> TargetAttempt<'r> {
 
     /// Starts the hedged copy, or returns `None` if it is withheld. The copy bypasses parents,
     /// because there it would only join the slow fetch.
-    fn start_copy(&self, exchange: &Exchange, plan: &mut Plan<'_>) -> Option<DetachedAttempt> {
+    fn start_copy(&self, plan: &mut Plan<'_>) -> Option<DetachedAttempt> {
+        let exchange = self.exchange;
         if !plan.retries().has_any() || exchange.recorder.is_limit_reached() {
             return None;
         }
 
-        let TargetAttempt { worker, route, progress, .. } = *self;
-        let target = second_target(&route.payload, exchange, self.index)?;
+        let TargetAttempt { worker, route, progress, .. } = *self.home;
+        let target = second_target(&route.payload, exchange, self.home.index)?;
         let advance = Hedging(&route.payload.stats.selector).spend()?;
 
         plan.count_hedge(target);
@@ -209,28 +209,27 @@ impl<'r> TargetAttempt<'r> {
         &self,
         mut first: DetachedAttempt,
         mut copy: DetachedAttempt,
-        exchange: &Exchange,
         plan: &Plan<'_>,
     ) -> EndedAttempt<'r> {
-        let mut earlier = poll_fn(|cx| match copy.poll(self, cx) {
-            Poll::Pending => first.poll(self, cx),
+        let mut earlier = poll_fn(|cx| match copy.poll(self.home, cx) {
+            Poll::Pending => first.poll(self.home, cx),
             ended @ Poll::Ready(_) => ended,
         })
         .await;
 
-        let mut other = if earlier.attempt.index == self.index { copy } else { first };
+        let mut other = if earlier.attempt.index == self.home.index { copy } else { first };
         if self.is_won_by(&earlier, plan) {
             other.lose(&earlier);
             return earlier;
         }
 
-        record_error(&mut earlier, exchange);
-        let mut later = poll_fn(|cx| other.poll(self, cx)).await;
-        if later.attempt.index == self.index || self.is_won_by(&later, plan) {
+        record_error(&mut earlier, self.exchange);
+        let mut later = poll_fn(|cx| other.poll(self.home, cx)).await;
+        if later.attempt.index == self.home.index || self.is_won_by(&later, plan) {
             return later;
         }
 
-        record_error(&mut later, exchange);
+        record_error(&mut later, self.exchange);
         earlier
     }
 
@@ -243,7 +242,7 @@ impl<'r> TargetAttempt<'r> {
         let Ok(response) = &ended.result else { return false };
         let status = response.head.status();
         is_good(response)
-            || ended.attempt.index == self.index
+            || ended.attempt.index == self.home.index
                 && status.is_client_error()
                 && !plan.retries().names(status, None)
     }

@@ -3,13 +3,17 @@
 //! Begin with `plan_loop`, where the request's `routing::plan::Plan` makes the decisions and a
 //! `Sender` carries them out. `attempts` enters that loop for a client's request, and `for_node`
 //! for another node's.
+//!
+//! Each mechanism, such as overflow or hedging, is a type with private state. It reads the request
+//! through a `SendContext` and the plan's `Environment`, and its signature lists what else it may
+//! change. `plan_loop` has a table of the mechanisms that can act at each step.
 
 pub(super) mod affected_clients;
 pub(super) mod attempt;
 pub(super) mod attempts;
 mod connect;
+mod context;
 mod distances;
-mod environment;
 mod failed_send;
 pub(super) mod for_node;
 mod grpc_retry;
@@ -20,10 +24,11 @@ pub(crate) mod paths;
 mod plan_loop;
 mod replay_response;
 mod request_buffering;
+mod request_writer;
 mod retry;
 pub(super) mod selection;
-mod send;
 mod sender;
 pub(super) mod target_path;
 mod target_wait;
+mod wait_times;
 mod waiting;

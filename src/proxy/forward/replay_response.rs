@@ -9,29 +9,29 @@ use http::{Response, StatusCode};
 use tradewind_routing::plan::PlanScope;
 use tradewind_rules::filters::replay_header::{asks_for_replay, instructions};
 
+use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::forward::attempt::TargetResponse;
+use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::context::SendContext;
 use crate::forward::retry;
-use crate::forward::sender::Sender;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::relay_headers;
 
-impl Sender<'_> {
-    /// Whether a target asks for a replay.
-    #[inline]
-    pub(super) fn asks_for_replay(&self, response: &TargetResponse) -> bool {
-        self.replay_header().is_some_and(|name| asks_for_replay(response.head.headers(), &name))
-    }
+/// A target's request for a replay, as found in its response.
+pub(super) struct ReplayResponse {
+    /// The name of the header that holds the instruction.
+    name: HeaderName,
+}
 
-    /// The name of the header that asks for a replay. A relay may not know the filter, so the sending
-    /// node tells it.
+impl ReplayResponse {
+    /// Returns `Some` if a target asks for a replay.
     #[inline]
-    fn replay_header(&self) -> Option<HeaderName> {
-        if self.scope == PlanScope::Target {
-            let name = self.exchange.parts.headers.get(relay_headers::REPLAY)?;
-            return HeaderName::from_bytes(name.as_bytes()).ok();
-        }
-        Some(self.attempt.route.payload.policy.replay_headers()?.response.clone())
+    pub(super) fn of(
+        response: &TargetResponse,
+        context: SendContext<'_>,
+    ) -> Option<ReplayResponse> {
+        let name = replay_header(context)?;
+        asks_for_replay(response.head.headers(), &name).then_some(ReplayResponse { name })
     }
 
     /// Ends the attempt whose `response` asks for a replay, and returns the stand-in.
@@ -39,16 +39,18 @@ impl Sender<'_> {
     /// # Errors
     /// Fails for a mirrored request and a request to an auth service, which are not replayed.
     pub(super) fn stand_in(
-        &mut self,
+        self,
         response: TargetResponse,
+        exchange: &Exchange,
+        attempt: &mut TargetAttempt<'_>,
     ) -> Result<Response<ProxyBody>, RequestFailure> {
         let TargetResponse { head, mut lease, at } = response;
-        self.attempt.decline(at);
+        attempt.decline(at);
         lease.assume_unread_body();
-        if self.attempt.progress.is_complete() && !head.status().is_informational() {
+        if attempt.progress.is_complete() && !head.status().is_informational() {
             retry::discard(lease);
         }
-        if self.exchange.is_subrequest {
+        if exchange.is_subrequest {
             return Err(RequestFailure::BadResponse);
         }
 
@@ -56,11 +58,21 @@ impl Sender<'_> {
         *stand_in.status_mut() = StatusCode::TEMPORARY_REDIRECT;
         let headers = stand_in.headers_mut();
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        if let Some(name) = self.replay_header() {
-            // The JSON form goes into the header too, so that any sending node refuses it.
-            headers
-                .extend(instructions(head.headers(), &name).map(|it| (name.clone(), it.clone())));
-        }
+
+        // The JSON form goes into the header too, so that any sending node refuses it.
+        let name = self.name;
+        headers.extend(instructions(head.headers(), &name).map(|it| (name.clone(), it.clone())));
         Ok(stand_in)
     }
+}
+
+/// The name of the header that asks for a replay. A relay may not know the filter, so the sending
+/// node tells it.
+#[inline]
+fn replay_header(context: SendContext<'_>) -> Option<HeaderName> {
+    if context.scope == PlanScope::Target {
+        let name = context.exchange.parts.headers.get(relay_headers::REPLAY)?;
+        return HeaderName::from_bytes(name.as_bytes()).ok();
+    }
+    Some(context.attempt.route.payload.policy.replay_headers()?.response.clone())
 }

@@ -122,6 +122,12 @@ impl RetryBody {
         !matches!(self.spare, Spare::Nothing)
     }
 
+    /// Whether the request may be retried even if the next send reaches the target.
+    #[inline]
+    pub(super) fn is_repeatable(&self, retries: &Retries<'_>) -> bool {
+        retries.may_repeat() && self.has_copy()
+    }
+
     /// Whether the body can be sent at least once more.
     pub(super) fn is_kept(&self) -> bool {
         self.unsent.is_some() || self.has_copy()

@@ -19,15 +19,15 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_routing::plan::{PlanScope, SendFailure, StopReason};
+use tradewind_routing::plan::PlanScope;
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
 use crate::exchange::instance::Instance;
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
+use crate::forward::context::SendContext;
 use crate::forward::selection::{first_replica, first_target};
-use crate::forward::sender::{GivenUp, Sender};
 use crate::forward::waiting::unless_evicted;
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use crate::transport::bodies::body::BodyProgress;
@@ -46,8 +46,7 @@ const MAX_RELEASE_TIME: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct TargetWait {
     deadline: Option<Instant>,
-    /// Whether the request has waited for a target, and has then gone on.
-    pub(super) has_ended: bool,
+    has_ended: bool,
 }
 
 /// What requests wait for: any target of a rule, or one instance.
@@ -88,81 +87,56 @@ pub(super) fn first_target_unless_waiting(
     if must_wait { None } else { first_target(route, exchange, now) }
 }
 
-impl<'r> Sender<'r> {
-    /// Waits until a target seems available, and chooses one for the next attempt. The result is
-    /// `None` if the target has gone again meanwhile.
-    ///
-    /// # Errors
-    /// Gives up with `failure` if waiting is not allowed or times out.
-    pub(super) async fn await_target(
-        &mut self,
-        failure: SendFailure,
-    ) -> Result<Option<usize>, GivenUp> {
-        self.unaccepted_since = None;
-        let is_relay = self.scope == PlanScope::Target;
-        let has_ended = match self.begin_wait() {
-            Some((_counted, deadline)) if is_relay => self.until_replica(deadline).await,
-            Some((_counted, deadline)) => self.until_target(deadline).await,
-            None => None,
-        };
-        has_ended.ok_or_else(|| self.give_up(StopReason::NoOtherTarget, failure))?;
-
-        let exchange = self.exchange;
-        self.waited = exchange.begun().elapsed();
-        self.unavailable = self.waited;
-        self.target_wait.has_ended = true;
-
-        let TargetAttempt { route, index, .. } = self.attempt;
-        let now = exchange.worker.clock.now();
-        Ok(if is_relay {
-            first_replica(exchange, route, index, now).await
-        } else {
-            first_target_unless_waiting(route, exchange, now)
-        })
+/// Chooses the target for the attempt after a wait. Returns `None` if the target has gone again.
+pub(super) async fn target_after_wait(context: SendContext<'_>) -> Option<usize> {
+    let TargetAttempt { route, index, .. } = *context.attempt;
+    let now = context.exchange.worker.clock.now();
+    if context.scope == PlanScope::Target {
+        first_replica(context.exchange, route, index, now).await
+    } else {
+        first_target_unless_waiting(route, context.exchange, now)
     }
+}
 
-    /// Waits in the rule's queue, and then switches to the rule's current targets.
-    async fn until_target(&mut self, deadline: Instant) -> Option<()> {
-        let exchange = self.exchange;
-        let TargetAttempt { worker, route, progress, .. } = self.attempt;
-        let head_deadline = exchange.head_deadline(progress.moved());
+impl TargetWait {
+    /// Waits until a target seems available. Returns `None` if waiting is not allowed or times out.
+    ///
+    /// Unless this node is the relay, `attempt` becomes a placeholder with the rule's current targets.
+    pub(super) async fn wait<'r>(
+        &mut self,
+        exchange: &'r Exchange,
+        scope: PlanScope,
+        attempt: &mut TargetAttempt<'r>,
+    ) -> Option<()> {
+        let (_counted, deadline) = self.begin(exchange, attempt)?;
+        if scope == PlanScope::Target {
+            until_replica(deadline, exchange, attempt).await?;
+        } else {
+            until_target(deadline, exchange, attempt).await?;
+        }
 
-        let turn = async { join_queue(exchange, route).await.or(Err(RequestFailure::NoTarget)) };
-        exchange.client.activity.has_awaited_target.set(true);
-        let delay = wait_until(deadline, exchange, progress, turn).await?;
-        sleep(delay.min((head_deadline - Instant::now()) / 2)).await;
-
-        let present = exchange.start_over(with_present_targets(worker, route)?)?;
-        self.attempt = TargetAttempt::placeholder(worker, present, 0, progress);
+        self.has_ended = true;
         Some(())
     }
 
-    /// Waits at a relay until a replica of the target is available.
-    ///
-    /// Requests normally wait at the client's node, but that node cannot resend a large upload.
-    async fn until_replica(&self, deadline: Instant) -> Option<()> {
-        let TargetAttempt { route, index, progress, .. } = self.attempt;
-        let tester = Tester::new(self.exchange, route, TestQuestion::Connects);
-        let available = async {
-            loop {
-                // Jitter keeps the waiting requests from reaching the target all at once.
-                sleep(rand::random_range(TEST_INTERVAL..2 * TEST_INTERVAL)).await;
-                if tester.finds_replica(index).await {
-                    return Ok(());
-                }
-            }
-        };
-        wait_until(deadline, self.exchange, progress, available).await
+    /// Whether the request has waited for a target, and has then gone on.
+    #[inline]
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     /// Registers another wait and returns its deadline, or `None` if the request may not wait.
-    fn begin_wait(&mut self) -> Option<(WaitingGuard<'r>, Instant)> {
-        let TargetAttempt { route, progress, .. } = self.attempt;
-        let head_deadline = self.exchange.head_deadline(progress.moved());
+    fn begin<'r>(
+        &mut self,
+        exchange: &Exchange,
+        attempt: &TargetAttempt<'r>,
+    ) -> Option<(WaitingGuard<'r>, Instant)> {
+        let TargetAttempt { route, progress, .. } = *attempt;
+        let head_deadline = exchange.head_deadline(progress.moved());
         let own_deadline = head_deadline.min(Instant::now() + limit(route));
-        let deadline = *self.target_wait.deadline.get_or_insert(own_deadline);
+        let deadline = *self.deadline.get_or_insert(own_deadline);
 
-        if deadline <= Instant::now() || self.exchange.mirrored.is_some() {
+        if deadline <= Instant::now() || exchange.mirrored.is_some() {
             return None;
         }
         Some((WaitingGuard::below_limit(&route.payload.stats.waiting)?, deadline))
@@ -197,6 +171,47 @@ impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
+}
+
+/// Waits in the rule's queue, and then switches to the rule's current targets.
+async fn until_target<'r>(
+    deadline: Instant,
+    exchange: &'r Exchange,
+    attempt: &mut TargetAttempt<'r>,
+) -> Option<()> {
+    let TargetAttempt { worker, route, progress, .. } = *attempt;
+    let head_deadline = exchange.head_deadline(progress.moved());
+
+    let turn = async { join_queue(exchange, route).await.or(Err(RequestFailure::NoTarget)) };
+    exchange.client.activity.has_awaited_target.set(true);
+    let delay = wait_until(deadline, exchange, progress, turn).await?;
+    sleep(delay.min((head_deadline - Instant::now()) / 2)).await;
+
+    let present = exchange.start_over(with_present_targets(worker, route)?)?;
+    *attempt = TargetAttempt::placeholder(worker, present, 0, progress);
+    Some(())
+}
+
+/// Waits at a relay until a replica of the target is available.
+///
+/// Requests normally wait at the client's node, but that node cannot resend a large upload.
+async fn until_replica(
+    deadline: Instant,
+    exchange: &Exchange,
+    attempt: &TargetAttempt<'_>,
+) -> Option<()> {
+    let TargetAttempt { route, index, progress, .. } = *attempt;
+    let tester = Tester::new(exchange, route, TestQuestion::Connects);
+    let available = async {
+        loop {
+            // Jitter keeps the waiting requests from reaching the target all at once.
+            sleep(rand::random_range(TEST_INTERVAL..2 * TEST_INTERVAL)).await;
+            if tester.finds_replica(index).await {
+                return Ok(());
+            }
+        }
+    };
+    wait_until(deadline, exchange, progress, available).await
 }
 
 /// Awaits `available`. Returns `None` if it fails, the deadline passes, or the node needs the room.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::{HeaderMap, Response, StatusCode};
 use tokio::time::Instant;
 
-use crate::exchange::Exchange;
+use crate::exchange::{Exchange, grpc};
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::target_path::TargetPath;
 use crate::transport::bodies::body::BodyProgress;
@@ -125,6 +125,33 @@ impl TargetAttempt<'_> {
         {
             self.wait_for_node();
         }
+    }
+
+    /// Whether the target was given less time than `limit`, because earlier sends or this thread's
+    /// lag used up the rest.
+    pub(super) fn had_less_than(
+        &mut self,
+        limit: Duration,
+        since: Instant,
+        exchange: &Exchange,
+    ) -> bool {
+        let timeouts = &self.route.payload.policy.timeouts;
+        let of_request =
+            if grpc::is_call(&exchange.parts) { timeouts.grpc } else { timeouts.request };
+        let limit = limit.min(of_request);
+        self.excuse_own_delay(since, limit) || since.elapsed() < limit
+    }
+
+    /// Returns whether this thread's own lag explains a timeout. If so, the wait is excluded from
+    /// the target's latency.
+    pub(super) fn excuse_own_delay(&mut self, since: Instant, limit: Duration) -> bool {
+        let worker = self.worker;
+        let is_own_delay = worker.lag.explains(since, limit);
+        if is_own_delay {
+            self.sent(worker.clock.now());
+            self.wait_for_node();
+        }
+        is_own_delay
     }
 
     /// Stops attributing the wait to the target while the relay misses its pings. Returns whether

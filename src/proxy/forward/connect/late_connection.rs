@@ -17,7 +17,8 @@ use tradewind_routing::plan::{
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::grpc;
-use crate::forward::sender::Sender;
+use crate::forward::attempt::TargetAttempt;
+use crate::forward::context::SendContext;
 use crate::forward::target_path::TargetPath;
 
 /// How long a comparison probe takes if the suspected target is nearby and fails its tests.
@@ -46,37 +47,46 @@ pub(crate) enum WaitEnd {
     Displaced,
 }
 
-impl Sender<'_> {
-    /// Whether the request is allowed to wait beyond `limit` for a comparison probe, and has enough
-    /// time left.
-    pub(crate) fn may_outwait(&self, limit: Instant) -> bool {
-        let attempt = &self.attempt;
-        let deadline = self.exchange.head_deadline(attempt.progress.moved());
-        attempt.route.payload.policy.has_default_connect
-            && attempt.longest == Duration::MAX
-            && !matches!(attempt.path, TargetPath::Parent(_))
-            && self.exchange.mirrored.is_none()
-            && deadline > limit + COMPARISON_MARGIN
+/// A request's wait for a target that is slow to accept its connection or to answer its hello.
+pub(in crate::forward) struct LateConnection<'a, E> {
+    context: SendContext<'a>,
+    env: &'a E,
+    plan: &'a Plan<'a>,
+    /// When the wait began.
+    begun: Instant,
+}
+
+/// Another path to the target, which worked in a test while the path of the last send did not.
+/// Boxed because it is rarely set.
+#[derive(Default)]
+pub(in crate::forward) struct ProvenPath(Option<Box<ForwardingPath>>);
+
+impl<'a, E: Environment> LateConnection<'a, E> {
+    pub(in crate::forward) fn new(
+        context: SendContext<'a>,
+        env: &'a E,
+        plan: &'a Plan<'a>,
+        begun: Instant,
+    ) -> LateConnection<'a, E> {
+        LateConnection { context, env, plan, begun }
     }
 
-    /// Tests the slow target against its alternatives until the request should stop waiting. The
-    /// wait started at `begun`. Never completes before `limit`.
-    pub(crate) async fn outwait(
+    /// Tests the slow target against its alternatives until the request should stop waiting.
+    /// Never completes before `limit`.
+    pub(in crate::forward) async fn outwait(
         &self,
         question: TestQuestion,
-        begun: Instant,
         limit: Instant,
-        plan: &Plan<'_>,
     ) -> WaitEnd {
         // Start so that the first comparison probe ends at about `limit`.
         sleep_until(limit - COMPARISON_TIME).await;
 
         // Repeat the comparison probe until it has a result or the request runs out of time.
-        let tester = Tester::new(self.exchange, self.attempt.route, question);
+        let tester = Tester::new(self.context.exchange, self.context.attempt.route, question);
         let comparing = async {
             loop {
                 let next = Instant::now() + COMPARISON_INTERVAL;
-                if let Some(end) = self.compare_once(&tester, begun, plan).await {
+                if let Some(end) = self.compare_once(&tester).await {
                     return end;
                 }
                 sleep_until(next).await;
@@ -85,12 +95,12 @@ impl Sender<'_> {
 
         // Give way to other requests only after the first comparison probe, which may find a
         // standby.
-        let displaced = self.attempt.worker.until_displaced(limit + COMPARISON_MARGIN);
-        let deadline = self.exchange.head_deadline(self.attempt.progress.moved());
+        let displaced = self.context.attempt.worker.until_displaced(limit + COMPARISON_MARGIN);
+        let deadline = self.context.head_deadline();
         let end = tokio::select! {
             () = displaced => WaitEnd::Displaced,
             end = timeout_at(deadline, Box::pin(comparing)) => end.unwrap_or(WaitEnd::NothingWorks),
-            () = self.until_sender_decides(begun, limit), if self.scope == PlanScope::Target => {
+            () = self.until_sender_decides(limit), if self.context.scope == PlanScope::Target => {
                 WaitEnd::NothingWorks
             }
         };
@@ -98,40 +108,96 @@ impl Sender<'_> {
         // Wait out the rest of the timeout.
         let due = limit.max(Instant::now());
         sleep_until(due).await;
-        self.attempt.worker.lag.note(due, Instant::now());
+        self.context.attempt.worker.lag.note(due, Instant::now());
         end
     }
 
-    /// Handles a connect timeout that a relay has reported. As with a local timeout, the request
-    /// waits until tests show which path or target works. `finding` is the result of an earlier
-    /// comparison probe of the paths.
-    pub(crate) async fn outwait_report(
-        &mut self,
-        failure: SendFailure,
-        finding: Option<ComparisonResult>,
-        begun: Instant,
-        plan: &Plan<'_>,
-    ) -> SendFailure {
-        let reported = Instant::now();
-        self.unaccepted_since.get_or_insert(begun);
-        if !failure.is_intact() || !self.attempt.route.payload.policy.has_default_connect {
-            return failure;
-        }
-        if !self.may_outwait(reported + COMPARISON_TIME) {
-            return self.blame_broken_path(failure, finding).await;
-        }
-
-        let end = tokio::select! {
-            end = self.outwait(TestQuestion::Connects, begun, reported, plan) => end,
-            end = self.until_overflow(begun, plan) => end,
-        };
-        self.waited += reported.elapsed();
-        self.explain_timeout(failure, end)
+    /// Whether the target `other` is untried and suits the request as well as the current target.
+    pub(in crate::forward) fn is_free_to_take(&self, other: usize) -> bool {
+        let own = self.context.attempt.index;
+        self.env.binding(own) == Binding::Free
+            && self.env.level(other) == self.env.level(own)
+            && self.context.upstream(other).set == self.context.upstream(own).set
+            && !self.plan.tried().contains(&other)
     }
 
+    /// Runs one comparison probe. Returns `None` if the request should keep waiting.
+    async fn compare_once(&self, tester: &Tester) -> Option<WaitEnd> {
+        let target = self.context.attempt.index;
+
+        // Choose the alternatives to test, unless further waiting is pointless.
+        let alternatives = match self.wait_decision() {
+            WaitDecision::Undeserved => return Some(WaitEnd::Timeout),
+            WaitDecision::Exhausted => return Some(WaitEnd::NothingWorks),
+            WaitDecision::Busy => tester.alternatives(target, |other| self.is_free_to_take(other)),
+            WaitDecision::Silent => tester.alternatives(target, |_| true),
+        };
+
+        // Run the tests, and translate their result.
+        let clock = self.context.attempt.worker.clock;
+        let compared = clock.now();
+        let via = self.context.attempt.path.node().cloned();
+        let result = tester.compare(target, &via, &alternatives, FailoverCost::Steering).await;
+        if matches!(result, ComparisonResult::SuspectPasses | ComparisonResult::OtherPath(_)) {
+            self.context.attempt.target().cell.note_accepted_test(clock.now());
+        }
+
+        match result {
+            ComparisonResult::SuspectPasses => Some(WaitEnd::NewConnection),
+            ComparisonResult::OtherPath(path) => Some(WaitEnd::OtherPath(path)),
+            ComparisonResult::OtherTarget(other) if self.wait_decision() == WaitDecision::Busy => {
+                self.is_free_to_take(other).then_some(WaitEnd::FasterTarget(other))
+            }
+            ComparisonResult::OtherTarget(_) => {
+                self.context.attempt.target().cell.lose_comparison(compared, clock.now());
+                Some(WaitEnd::LostComparison)
+            }
+            ComparisonResult::Untestable => Some(WaitEnd::Timeout),
+            ComparisonResult::NothingPasses => {
+                if self.context.attempt.path.node().is_none()
+                    && !self.context.exchange.upgrade.is_bytes()
+                {
+                    let now = self.context.exchange.worker.clock.now();
+                    self.context.attempt.target().last_error.set(TargetError::ConnectTimeout, now);
+                }
+                None
+            }
+        }
+    }
+
+    /// Completes when a relay should leave the decision to the node that sent the request. A relay
+    /// compares only replicas, while the sending node knows the other paths and targets.
+    async fn until_sender_decides(&self, limit: Instant) {
+        let has_siblings = self.context.attempt.upstream().has_siblings;
+        sleep_until(if has_siblings { limit + COMPARISON_MARGIN } else { limit }).await;
+
+        let is_only_target =
+            self.env.replicas_of(self.context.attempt.index).len() == self.env.target_count();
+        if is_only_target && self.wait_decision() == WaitDecision::Busy {
+            std::future::pending().await
+        }
+    }
+
+    fn wait_decision(&self) -> WaitDecision {
+        let clock = self.context.attempt.worker.clock;
+        let cells = self.context.attempt.route.payload.cells();
+        cells.of(&self.context.attempt.target().cell).wait_decision(
+            clock.at(self.begun.into_std()),
+            grpc::is_call(&self.context.exchange.parts),
+            clock.now(),
+        )
+    }
+}
+
+impl WaitEnd {
     /// Sets the blame for a timeout according to why the wait has ended.
-    pub(crate) fn explain_timeout(&mut self, timeout: SendFailure, end: WaitEnd) -> SendFailure {
-        let blame = match end {
+    pub(in crate::forward) fn explain(
+        self,
+        timeout: SendFailure,
+        attempt: &mut TargetAttempt<'_>,
+        proven_path: &mut ProvenPath,
+    ) -> SendFailure {
+        let blame = match self {
             WaitEnd::LostComparison if timeout.cause == FailureCause::ConnectTimeout => {
                 Blame::Replica
             }
@@ -146,17 +212,17 @@ impl Sender<'_> {
                 };
             }
             WaitEnd::OtherPath(path) => {
-                self.proven_path = Some(Box::new(path));
-                self.attempt.wait_for_node();
+                proven_path.0 = Some(Box::new(path));
+                attempt.wait_for_node();
                 Blame::Path
             }
             WaitEnd::NothingWorks => {
-                self.attempt.wait_for_node();
+                attempt.wait_for_node();
                 Blame::Network
             }
             // The client still gets the timeout. This cause only rules out any further wait.
             WaitEnd::Displaced => {
-                self.attempt.wait_for_node();
+                attempt.wait_for_node();
                 return SendFailure {
                     cause: FailureCause::Overloaded,
                     blame: Blame::Network,
@@ -166,86 +232,31 @@ impl Sender<'_> {
         };
         SendFailure { blame, ..timeout }
     }
+}
 
-    /// Whether the target `other` is untried and suits the request as well as the current target.
-    pub(crate) fn is_free_to_take(&self, other: usize, plan: &Plan<'_>) -> bool {
-        let own = self.attempt.index;
-        self.binding(own) == Binding::Free
-            && self.level(other) == self.level(own)
-            && self.upstream(other).set == self.upstream(own).set
-            && !plan.tried().contains(&other)
+impl ProvenPath {
+    pub(in crate::forward) fn path(&self) -> Option<ForwardingPath> {
+        self.0.as_deref().copied()
     }
 
-    /// Runs one comparison probe. Returns `None` if the request should keep waiting.
-    async fn compare_once(
-        &self,
-        tester: &Tester,
-        begun: Instant,
-        plan: &Plan<'_>,
-    ) -> Option<WaitEnd> {
-        let target = self.attempt.index;
-
-        // Choose the alternatives to test, unless further waiting is pointless.
-        let alternatives = match self.wait_decision(begun) {
-            WaitDecision::Undeserved => return Some(WaitEnd::Timeout),
-            WaitDecision::Exhausted => return Some(WaitEnd::NothingWorks),
-            WaitDecision::Busy => {
-                tester.alternatives(target, |other| self.is_free_to_take(other, plan))
-            }
-            WaitDecision::Silent => tester.alternatives(target, |_| true),
-        };
-
-        // Run the tests, and translate their result.
-        let clock = self.attempt.worker.clock;
-        let compared = clock.now();
-        let via = self.attempt.path.node().cloned();
-        let result = tester.compare(target, &via, &alternatives, FailoverCost::Steering).await;
-        if matches!(result, ComparisonResult::SuspectPasses | ComparisonResult::OtherPath(_)) {
-            self.attempt.target().cell.note_accepted_test(clock.now());
-        }
-
-        match result {
-            ComparisonResult::SuspectPasses => Some(WaitEnd::NewConnection),
-            ComparisonResult::OtherPath(path) => Some(WaitEnd::OtherPath(path)),
-            ComparisonResult::OtherTarget(other)
-                if self.wait_decision(begun) == WaitDecision::Busy =>
-            {
-                self.is_free_to_take(other, plan).then_some(WaitEnd::FasterTarget(other))
-            }
-            ComparisonResult::OtherTarget(_) => {
-                self.attempt.target().cell.lose_comparison(compared, clock.now());
-                Some(WaitEnd::LostComparison)
-            }
-            ComparisonResult::Untestable => Some(WaitEnd::Timeout),
-            ComparisonResult::NothingPasses => {
-                if self.attempt.path.node().is_none() && !self.exchange.upgrade.is_bytes() {
-                    let now = self.exchange.worker.clock.now();
-                    self.attempt.target().last_error.set(TargetError::ConnectTimeout, now);
-                }
-                None
-            }
-        }
+    pub(in crate::forward) fn forget(&mut self) {
+        self.0 = None;
     }
+}
 
-    /// Completes when a relay should leave the decision to the node that sent the request. A relay
-    /// compares only replicas, while the sending node knows the other paths and targets.
-    async fn until_sender_decides(&self, begun: Instant, limit: Instant) {
-        let has_siblings = self.attempt.upstream().has_siblings;
-        sleep_until(if has_siblings { limit + COMPARISON_MARGIN } else { limit }).await;
+/// Whether the request is allowed to wait beyond `limit` for a comparison probe, and has enough
+/// time left.
+pub(in crate::forward) fn may_outwait(context: SendContext<'_>, limit: Instant) -> bool {
+    let attempt = context.attempt;
+    attempt.route.payload.policy.has_default_connect
+        && attempt.longest == Duration::MAX
+        && !matches!(attempt.path, TargetPath::Parent(_))
+        && context.exchange.mirrored.is_none()
+        && context.head_deadline() > limit + COMPARISON_MARGIN
+}
 
-        let is_only_target = self.replicas_of(self.attempt.index).len() == self.target_count();
-        if is_only_target && self.wait_decision(begun) == WaitDecision::Busy {
-            std::future::pending().await
-        }
-    }
-
-    fn wait_decision(&self, begun: Instant) -> WaitDecision {
-        let clock = self.attempt.worker.clock;
-        let cells = self.attempt.route.payload.cells();
-        cells.of(&self.attempt.target().cell).wait_decision(
-            clock.at(begun.into_std()),
-            grpc::is_call(&self.exchange.parts),
-            clock.now(),
-        )
-    }
+/// Whether the request may wait for a whole comparison probe after a relay has `reported` a connect
+/// timeout.
+pub(in crate::forward) fn may_outwait_report(context: SendContext<'_>, reported: Instant) -> bool {
+    may_outwait(context, reported + COMPARISON_TIME)
 }

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep};
 use tradewind_model::rule::Scheme;
 use tradewind_routing::plan::Environment;
 
+use super::late_connection::may_outwait;
 use crate::compare::{TestQuestion, Tester};
-use crate::forward::sender::Sender;
+use crate::forward::context::SendContext;
 use crate::upstream::happy_eyeballs;
 
 /// The maximum number of other replicas that one attempt races.
@@ -21,30 +22,50 @@ const MAX_RACED_REPLICAS: usize = 8;
 /// The time after which TCP retransmits a SYN (RFC 6298, section 2.1).
 const SYN_RETRANSMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Sender<'_> {
+/// A race between the replica that an attempt has chosen and the other replicas of its target.
+pub(super) struct ReplicaRace<'a, E> {
+    context: SendContext<'a>,
+    env: &'a E,
+    /// The targets that the request has already tried.
+    tried: &'a [usize],
+    /// When the connect timeout expires.
+    limit: Instant,
+}
+
+impl<'a, E: Environment> ReplicaRace<'a, E> {
+    pub(super) fn new(
+        context: SendContext<'a>,
+        env: &'a E,
+        tried: &'a [usize],
+        limit: Instant,
+    ) -> ReplicaRace<'a, E> {
+        ReplicaRace { context, env, tried, limit }
+    }
+
     /// Returns another replica that accepts a connection before the chosen replica does.
-    pub(super) async fn faster_replica(&self, tried: &[usize], limit: Instant) -> Option<usize> {
-        let time_left = limit.saturating_duration_since(Instant::now());
-        let head_start = self.head_start(limit)?.min(time_left / 2);
-        let worker = self.attempt.worker;
+    pub(super) async fn faster_replica(&self) -> Option<usize> {
+        let time_left = self.limit.saturating_duration_since(Instant::now());
+        let head_start = self.head_start()?.min(time_left / 2);
+        let worker = self.context.attempt.worker;
         let connect = async |index: usize| {
-            worker.pool.reach(&self.upstream(index).known.endpoint).await.map(|_| index)
+            worker.pool.reach(&self.context.upstream(index).known.endpoint).await.map(|_| index)
         };
 
         // Probe the chosen replica too. If it accepts TCP, only its TLS handshake is slow, and the
         // race is called off.
-        let chosen = self.attempt.target();
-        let has_tls = chosen.endpoint.address.scheme == Scheme::Https && !self.passes_bytes();
+        let chosen = self.context.attempt.target();
+        let has_tls =
+            chosen.endpoint.address.scheme == Scheme::Https && !self.context.passes_bytes();
         let only_handshake_is_late = async {
             sleep(head_start / 2).await;
-            connect(self.attempt.index).await
+            connect(self.context.attempt.index).await
         };
 
         // Race the other replicas once the head start is over.
         let race = async {
             sleep(head_start).await;
             let mut no_more = None::<Pin<Box<Ready<_>>>>;
-            happy_eyeballs::first(&mut self.other_replicas(tried), &mut no_more, connect).await
+            happy_eyeballs::first(&mut self.other_replicas(), &mut no_more, connect).await
         };
 
         let winner = tokio::select! {
@@ -55,8 +76,12 @@ impl Sender<'_> {
 
         // Test the slow replica against the others in the background.
         if chosen.cell.claim_comparison(worker.clock.now()) {
-            let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);
-            tester.compare_in_background(self.attempt.index);
+            let tester = Tester::new(
+                self.context.exchange,
+                self.context.attempt.route,
+                TestQuestion::Connects,
+            );
+            tester.compare_in_background(self.context.attempt.index);
         }
         Some(winner)
     }
@@ -66,10 +91,10 @@ impl Sender<'_> {
     /// A request that a hash, a cookie or a replay binds to its replica does not race if it can
     /// wait for a comparison probe (see `outwait`). Otherwise its head start covers one lost SYN,
     /// so that a lost packet does not cost the client its session.
-    fn head_start(&self, limit: Instant) -> Option<Duration> {
-        let exchange = self.exchange;
-        let cell = &self.attempt.target().cell;
-        let usual = self.usual_connect_time();
+    fn head_start(&self) -> Option<Duration> {
+        let exchange = self.context.exchange;
+        let cell = &self.context.attempt.target().cell;
+        let usual = self.context.usual_connect_time();
 
         let is_bound = exchange.hash_key.is_some()
             || exchange.replica_tag.get().0 > 0
@@ -77,17 +102,21 @@ impl Sender<'_> {
         if !is_bound || !cell.has_worked(exchange.worker.clock.now()) {
             return Some(usual);
         }
-        if self.may_outwait(limit) { None } else { Some(usual + SYN_RETRANSMIT_TIMEOUT) }
+        if may_outwait(self.context, self.limit) {
+            None
+        } else {
+            Some(usual + SYN_RETRANSMIT_TIMEOUT)
+        }
     }
 
     /// Returns the replicas to race, in the order in which the rule's policy would choose them.
-    fn other_replicas(&self, tried: &[usize]) -> Vec<usize> {
-        let own = self.attempt.index;
-        let mut taken = [tried, &[own]].concat();
+    fn other_replicas(&self) -> Vec<usize> {
+        let own = self.context.attempt.index;
+        let mut taken = [self.tried, &[own]].concat();
         let mut others = Vec::new();
 
         while others.len() < MAX_RACED_REPLICAS
-            && let Some(next) = self.pick_replica(own, &taken)
+            && let Some(next) = self.env.pick_replica(own, &taken)
             && !taken.contains(&next)
         {
             taken.push(next);

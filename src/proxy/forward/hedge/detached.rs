@@ -84,8 +84,7 @@ impl DetachedAttempt {
                 retry::prepare(&route.payload, &own, RequestBody::empty(&progress));
             let mut sender = Sender::new(&own, PlanScope::Attempt, attempt, body);
             let retries = if charge.is_some() {
-                sender.waited = begun - own.begun();
-                sender.path_since = begun;
+                sender.start_as_copy(begun);
                 retries.used_up()
             } else {
                 retries
@@ -99,7 +98,7 @@ impl DetachedAttempt {
             if let Some(charge) = &mut charge {
                 charge.unanswered_since = None;
             }
-            (sender.attempt.suspend(), result)
+            (sender.attempt_mut().suspend(), result)
         });
 
         DetachedAttempt { exchange, running, begun }

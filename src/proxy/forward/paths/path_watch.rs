@@ -13,16 +13,17 @@ use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::balance::FailoverCost;
 use tradewind_routing::evidence::ComparisonResult;
-use tradewind_routing::path_health::{AffectedRequests, PathFailure};
-use tradewind_routing::plan::{Blame, ConnectionReuse, FailureCause, Plan, SendFailure};
+use tradewind_routing::path_health::{AffectedRequests, ForwardingPath, PathFailure};
+use tradewind_routing::plan::{Blame, FailureCause, SendFailure};
 
 use crate::compare::{TestQuestion, Tester};
+use crate::exchange::Exchange;
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
-use crate::forward::connect::late_connection::WaitEnd;
-use crate::forward::failed_send::error_of_cause;
-use crate::forward::sender::{SendResult, Sender};
-use crate::routes::active::{KnownTarget, Upstreams};
+use crate::forward::context::{SendContext, time_left};
+use crate::forward::failed_send::{SendResult, error_of_cause};
+use crate::forward::wait_times::WaitTimes;
+use crate::routes::active::{ActiveRoute, KnownTarget, Upstreams};
 use crate::transport::failure::RequestFailure;
 use crate::upstream::path_changes::PathToTarget;
 use crate::upstream::pool::ConnectionPool;
@@ -51,77 +52,59 @@ pub(in crate::forward) struct PathWatch<'a> {
     begun: Option<Moment>,
 }
 
-impl Sender<'_> {
-    /// Sends the request directly to a target with `via: fallback`.
-    pub(in crate::forward) async fn send_beside_fallback(
-        &mut self,
-        connection: ConnectionReuse,
-        plan: &Plan<'_>,
-    ) -> SendResult {
-        let watch = PathWatch::begin(&self.attempt, None);
-        let (result, finding) = self.transmit_beside_other_paths(connection, plan).await;
-        let result = match result {
-            Err(failure) if failure.cause == FailureCause::ResponseTimeout => {
-                Err(Box::pin(self.blame_broken_path(failure, finding)).await)
-            }
-            result => result,
-        };
-        watch.end(&result);
-        result
+/// Compares the path of one send with the other paths to its target.
+pub(in crate::forward) struct PathComparison<'r> {
+    exchange: &'r Exchange,
+    route: &'r Arc<ActiveRoute>,
+    target: usize,
+    /// The relay in use, or `None` for the direct path.
+    via: Option<Arc<Relay>>,
+    /// The result of the comparison probe, once it has ended.
+    finding: Option<ComparisonResult>,
+}
+
+impl<'r> PathComparison<'r> {
+    pub(in crate::forward) fn new(
+        exchange: &'r Exchange,
+        attempt: &TargetAttempt<'r>,
+    ) -> PathComparison<'r> {
+        let via = attempt.path.node().cloned();
+        PathComparison { exchange, route: attempt.route, target: attempt.index, via, finding: None }
     }
 
-    /// Sends the request, and compares its path with the target's other paths shortly before the
-    /// timeout. Also returns the result of that comparison probe, if it has ended.
-    pub(in crate::forward) async fn transmit_beside_other_paths(
-        &mut self,
-        connection: ConnectionReuse,
-        plan: &Plan<'_>,
-    ) -> (SendResult, Option<ComparisonResult>) {
-        let exchange = self.exchange;
-        let TargetAttempt { route, index: target, .. } = self.attempt;
-        let via = self.attempt.path.node().cloned();
-        let available = self.timing().left.min(self.attempt.per_try());
-
-        // Test the paths while the request waits, starting shortly before its timeout.
-        let mut finding = None;
-        let comparing = async {
-            sleep(available.saturating_sub(COMPARISON_LEAD).max(available / 3)).await;
-            let tester = Tester::new(exchange, route, TestQuestion::Connects);
-            if tester.paths_to(target).len() > 1 {
-                finding =
-                    Some(Box::pin(tester.compare(target, &via, &[], FailoverCost::Moving)).await);
-            }
-            pending().await
-        };
-        let result = tokio::select! {
-            biased;
-            result = self.transmit(connection, plan) => result,
-            never = comparing => never,
-        };
-        (result, finding)
+    /// Tests the paths while the request waits, starting shortly before the `available` time is
+    /// over. Never completes.
+    pub(in crate::forward) async fn run_before_timeout<T>(&mut self, available: Duration) -> T {
+        sleep(available.saturating_sub(COMPARISON_LEAD).max(available / 3)).await;
+        let tester = Tester::new(self.exchange, self.route, TestQuestion::Connects);
+        if tester.paths_to(self.target).len() > 1 {
+            let comparing =
+                Box::pin(tester.compare(self.target, &self.via, &[], FailoverCost::Moving));
+            self.finding = Some(comparing.await);
+        }
+        pending().await
     }
 
-    /// Blames a timeout on its path if another path reaches the target. The retry could otherwise go to
-    /// a standby.
-    pub(crate) async fn blame_broken_path(
+    /// Returns another path that reaches the target, after the send has timed out.
+    pub(in crate::forward) async fn working_path(
         &mut self,
-        failure: SendFailure,
-        mut finding: Option<ComparisonResult>,
-    ) -> SendFailure {
+        context: SendContext<'_>,
+        wait_times: &mut WaitTimes,
+    ) -> Option<ForwardingPath> {
         // A short timeout expires before the comparison probe has ended. The request is lost on
         // this path anyway, so it is then enough that another path passes its test first.
-        let tester = Tester::new(self.exchange, self.attempt.route, TestQuestion::Connects);
-        let (target, via) = (self.attempt.index, self.attempt.path.node().cloned());
-        if finding.is_none() && tester.paths_to(target).len() > 1 {
-            let limit = self.timing().left.min(2 * self.usual_connect_time());
+        let tester = Tester::new(self.exchange, self.route, TestQuestion::Connects);
+        if self.finding.is_none() && tester.paths_to(self.target).len() > 1 {
             let begun = Instant::now();
-            let comparing = Box::pin(tester.compare(target, &via, &[], FailoverCost::Steering));
-            finding = timeout(limit, comparing).await.ok();
-            self.waited += begun.elapsed();
+            let limit = time_left(self.exchange, begun).min(2 * context.usual_connect_time());
+            let comparing =
+                Box::pin(tester.compare(self.target, &self.via, &[], FailoverCost::Steering));
+            self.finding = timeout(limit, comparing).await.ok();
+            wait_times.add(begun.elapsed());
         }
 
-        let Some(ComparisonResult::OtherPath(path)) = finding else { return failure };
-        self.explain_timeout(failure, WaitEnd::OtherPath(path))
+        let Some(ComparisonResult::OtherPath(path)) = self.finding else { return None };
+        Some(path)
     }
 }
 

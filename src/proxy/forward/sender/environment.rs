@@ -12,10 +12,10 @@ use tradewind_routing::plan::{
     Binding, Environment, PlanScope, PlanVerdict, RelayCandidate, TargetReach,
 };
 
-use crate::forward::selection;
+use crate::forward::paths::by_parent;
 use crate::forward::sender::Sender;
 use crate::forward::target_path::TargetPath;
-use crate::transport::fields::relay_headers::PROPAGATION_TIME;
+use crate::forward::{context, selection};
 
 impl Environment for Sender<'_> {
     fn target_count(&self) -> usize {
@@ -39,7 +39,7 @@ impl Environment for Sender<'_> {
         {
             Binding::Cookie
         } else if exchange.hash_key.is_some()
-            || exchange.instance().is_some_and(|it| it.matches(self.upstream(target)))
+            || exchange.instance().is_some_and(|it| it.matches(self.context().upstream(target)))
             || rule.policy.balance == Balance::First
         {
             Binding::Policy
@@ -51,12 +51,16 @@ impl Environment for Sender<'_> {
     fn is_in_service(&self, target: usize) -> bool {
         let cells = self.attempt.route.payload.cells();
         let availability =
-            self.upstream(target).availability(&cells, self.exchange.worker.clock.now());
+            self.context().upstream(target).availability(&cells, self.exchange.worker.clock.now());
         matches!(availability, Availability::Ready | Availability::Unknown)
     }
 
     fn shares_locality(&self, one: usize, other: usize) -> bool {
-        self.upstream(one).known.cell.shares_locality(&self.upstream(other).known.cell)
+        self.context()
+            .upstream(one)
+            .known
+            .cell
+            .shares_locality(&self.context().upstream(other).known.cell)
     }
 
     fn pick_target(&self, tried: &[usize]) -> Option<usize> {
@@ -88,7 +92,7 @@ impl Environment for Sender<'_> {
 
     #[inline]
     fn reach(&self, target: usize) -> TargetReach {
-        let upstream = self.upstream(target);
+        let upstream = self.context().upstream(target);
         let endpoint = &upstream.known.endpoint;
 
         if self.scope == PlanScope::Target {
@@ -115,7 +119,7 @@ impl Environment for Sender<'_> {
         }
 
         let worker = &self.exchange.worker;
-        let upstream = self.upstream(target);
+        let upstream = self.context().upstream(target);
         let endpoint = &upstream.known.endpoint;
         let Some(region) = endpoint.relay_region() else { return Vec::new() };
 
@@ -141,21 +145,21 @@ impl Environment for Sender<'_> {
         if self.is_named_replica(self.attempt.index) {
             return None;
         }
-        self.proven_path.as_deref().copied()
+        self.proven_path.path()
     }
 
     #[inline]
     fn parents(&self, target: usize) -> Vec<ForwardingPath> {
         match &self.exchange.parent {
             Some(request) if self.scope != PlanScope::Target => {
-                self.choose_parents(target, request)
+                by_parent::choose(self.context(), target, request)
             }
             _ => Vec::new(),
         }
     }
 
     fn has_new_rules(&self) -> bool {
-        self.exchange.worker.routes.load().published.elapsed() < PROPAGATION_TIME
+        context::has_new_rules(self.exchange)
     }
 
     fn random(&self) -> f64 {
@@ -183,7 +187,7 @@ impl Sender<'_> {
     /// Whether a replay has named this one of several replicas. The request must then avoid relays,
     /// which choose a replica themselves.
     fn is_named_replica(&self, target: usize) -> bool {
-        let upstream = self.upstream(target);
+        let upstream = self.context().upstream(target);
         upstream.has_siblings && self.exchange.instance().is_some_and(|it| it.matches(upstream))
     }
 }
