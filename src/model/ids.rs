@@ -6,8 +6,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
+
 use super::record_kind::RecordKind;
-use crate::text::hex::hex;
 
 macro_rules! text_ids {
     ($($(#[$doc:meta])+ $name:ident => $is_valid:expr,)+) => {$(
@@ -133,7 +134,7 @@ impl fmt::Display for PeerAddr {
 impl ClusterId {
     /// The first eight bytes of the id in hexadecimal, for display.
     pub fn short(&self) -> String {
-        hex(&self.0[..8])
+        HEXLOWER.encode(&self.0[..8])
     }
 }
 
@@ -165,7 +166,7 @@ plain_text! {
     Version => |version, f| write!(f, "v{}", version.0),
     Revision => |revision, f| write!(f, "{}", revision.0),
     Epoch => |epoch, f| write!(f, "{}", epoch.0),
-    ClusterId => |id, f| f.write_str(&hex(&id.0)),
+    ClusterId => |id, f| f.write_str(&HEXLOWER.encode(&id.0)),
 }
 
 debug_as_display!(RuleId, NodeId, WriteId, Version, Revision, Epoch, ClusterId, PeerAddr);

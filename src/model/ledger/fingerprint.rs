@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use crate::text::hex::hex;
+use data_encoding::HEXLOWER;
 
 /// The LtHash state of a set: the sum of its elements. It takes 2 KiB and is never sent.
 #[derive(Clone, PartialEq, Eq)]
@@ -67,13 +67,13 @@ impl fmt::Debug for Lattice {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
+        f.write_str(&HEXLOWER.encode(&self.0))
     }
 }
 
 impl fmt::Debug for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0[..6]))
+        f.write_str(&HEXLOWER.encode(&self.0[..6]))
     }
 }
 

@@ -5,10 +5,10 @@
 
 use std::fmt;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 
 use crate::ids::{ClusterId, Epoch};
-use crate::text::hex::hex;
 
 /// An Ed25519 public key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,17 +107,8 @@ impl PublicKey {
 
     /// Parses 64 hexadecimal digits.
     pub fn parse(text: &str) -> Option<PublicKey> {
-        let text = text.trim();
-        if text.len() != 64 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return None;
-        }
-
-        let mut key = [0u8; 32];
-        for (byte, digits) in key.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
-            let digits = std::str::from_utf8(digits).ok()?;
-            *byte = u8::from_str_radix(digits, 16).ok()?;
-        }
-        Some(PublicKey(key))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.trim().as_bytes()).ok()?;
+        bytes.try_into().ok().map(PublicKey)
     }
 }
 
@@ -173,19 +164,19 @@ fn tagged(domain: Domain, statement: &[u8]) -> Vec<u8> {
 
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
+        f.write_str(&HEXLOWER.encode(&self.0))
     }
 }
 
 impl fmt::Debug for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0[..6]))
+        f.write_str(&HEXLOWER.encode(&self.0[..6]))
     }
 }
 
 impl fmt::Debug for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0[..6]))
+        f.write_str(&HEXLOWER.encode(&self.0[..6]))
     }
 }
 

@@ -7,13 +7,14 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
+
 use super::key::PublicKey;
 use super::record::Record;
 use crate::ids::RuleId;
 use crate::moment::{WallTime, millis};
 pub use crate::record_kind::{CERTIFICATE, JOINED, REVOKED};
 use crate::record_kind::{RETIRED_KEY, RecordKind, TOKEN};
-use crate::text::hex::hex;
 
 /// The longest lifetime of a credential, plus a margin of some days.
 const MAX_CREDENTIAL_AGE: Duration = Duration::from_hours(400 * 24);
@@ -30,7 +31,7 @@ pub fn revocation_of_node(name: &str) -> Option<RuleId> {
 
 /// The id of the record that voids the overrides signed with a token's writer key.
 pub fn revocation_of_writer(key: &PublicKey) -> Option<RuleId> {
-    RuleId::parse(&format!("{REVOKED}writer.{}", hex(&key.0[..16])))
+    RuleId::parse(&format!("{REVOKED}writer.{}", HEXLOWER.encode(&key.0[..16])))
 }
 
 /// The id of a record that accompanies `revocation` and drains the revoked nodes, so that they
@@ -46,7 +47,7 @@ pub fn record_of_token(serial: u64) -> RuleId {
 
 /// The id of the record that invalidates the credentials signed by a previous cluster key.
 pub fn retirement_of_key(key: &PublicKey) -> Option<RuleId> {
-    let short = hex(&key.0[..16]);
+    let short = HEXLOWER.encode(&key.0[..16]);
     RuleId::parse(&format!("{RETIRED_KEY}{short}"))
 }
 

@@ -1,7 +1,6 @@
 //! Small conversions of the text that people write and read.
 
 pub mod file_text;
-pub mod hex;
 pub mod invisible;
 pub mod plural;
 pub mod suggested_command;

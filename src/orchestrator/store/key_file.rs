@@ -11,6 +11,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tradewind_control::wire::certificate_proto::{
@@ -21,7 +22,6 @@ use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::{KeyLink, PrivateKey, Signature};
 use tradewind_model::ledger::trust::Trust;
 use tradewind_model::text::file_text;
-use tradewind_model::text::hex::hex;
 use tradewind_platform::identity::sealing::SealingKey;
 
 use super::error::StoreError;
@@ -165,12 +165,12 @@ fn read(path: &Path) -> Result<Option<ClusterKeys>, StoreError> {
 /// Parses a key file: the seed of the key, then `link HEX` for each rotation, and `vouched HEX`.
 fn parse(text: &str) -> Option<ClusterKeys> {
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    let seed = parse_hex(lines.next()?)?.try_into().ok()?;
+    let seed = HEXLOWER_PERMISSIVE.decode(lines.next()?.as_bytes()).ok()?.try_into().ok()?;
     let mut keys = ClusterKeys::first(PrivateKey::from_seed(seed));
 
     for line in lines {
         let (word, value) = line.split_once(' ')?;
-        let value = parse_hex(value)?;
+        let value = HEXLOWER_PERMISSIVE.decode(value.as_bytes()).ok()?;
         match word {
             "link" => {
                 let link = decode_key_link(&value).ok()?;
@@ -192,7 +192,7 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(HEADER.as_bytes())?;
-    writeln!(file, "{}", hex(&keys.key.seed()))?;
+    writeln!(file, "{}", HEXLOWER.encode(&keys.key.seed()))?;
 
     for link in &keys.links {
         let mut bytes = encode_key_link(link);
@@ -201,23 +201,13 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
         if let Some(key) = keys.previous_account_keys.get(&link.serial) {
             bytes.extend(encode_previous_account_key(&key.bytes()));
         }
-        writeln!(file, "link {}", hex(&bytes))?;
+        writeln!(file, "link {}", HEXLOWER.encode(&bytes))?;
     }
 
     if let Some(vouched) = &keys.vouched {
-        writeln!(file, "vouched {}", hex(&vouched.0))?;
+        writeln!(file, "vouched {}", HEXLOWER.encode(&vouched.0))?;
     }
     file.sync_all()
-}
-
-fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-
-    let digits =
-        text.as_bytes().as_chunks::<2>().0.iter().map(|digits| std::str::from_utf8(digits).ok());
-    digits.map(|digits| u8::from_str_radix(digits?, 16).ok()).collect()
 }
 
 const NAME: &str = "cluster.key";

@@ -11,6 +11,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use data_encoding::HEXLOWER;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
@@ -19,7 +20,6 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 use tradewind_model::ids::{ClusterId, Epoch};
 use tradewind_model::ledger::key::{Domain, KeyLink, PrivateKey, PublicKey, Signature};
-use tradewind_model::text::hex::hex;
 
 use super::name::{Identity, SCHEME};
 use super::tls::ClusterCredentials;
@@ -100,7 +100,8 @@ impl ClusterCa {
         let links = links.iter().skip(links.len().saturating_sub(LINKS));
         let links = links.map(|link| format!("{SCHEME}{cluster}/link/{}", link_text(link)));
         let proofs = signatures.iter().flatten();
-        let proofs = proofs.map(|proof| format!("{SCHEME}{cluster}/authority/{}", hex(&proof.0)));
+        let proofs = proofs
+            .map(|proof| format!("{SCHEME}{cluster}/authority/{}", HEXLOWER.encode(&proof.0)));
         let uris = links.chain(proofs).map(|uri| Ok(SanType::URI(uri.try_into()?)));
         parameters.subject_alt_names = uris.collect::<Result<_, rcgen::Error>>()?;
 
@@ -233,7 +234,7 @@ pub(super) fn certified(
 
 fn link_text(link: &KeyLink) -> String {
     let KeyLink { serial, old, new, first_epoch, signature, .. } = link;
-    format!("{serial}.{first_epoch}.{old}.{new}.{}", hex(&signature.0))
+    format!("{serial}.{first_epoch}.{old}.{new}.{}", HEXLOWER.encode(&signature.0))
 }
 
 fn parse_link(cluster: ClusterId, text: &str) -> Option<KeyLink> {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use tradewind_model::ledger::certificate::{Sealed, SealingKeyId};
 use tradewind_model::ledger::key::PrivateKey;
 
@@ -64,11 +65,11 @@ impl SealingKey {
 
     /// Parses a key from 64 hexadecimal digits.
     pub fn parse(text: &str) -> Option<SealingKey> {
-        blake3::Hash::from_hex(text.trim()).ok().map(|digits| SealingKey(*digits.as_bytes()))
+        SealingKey::read(&HEXLOWER_PERMISSIVE.decode(text.trim().as_bytes()).ok()?)
     }
 
     pub fn to_hex(&self) -> String {
-        blake3::Hash::from_bytes(self.0).to_hex().to_string()
+        HEXLOWER.encode(&self.0)
     }
 
     pub fn id(&self) -> SealingKeyId {

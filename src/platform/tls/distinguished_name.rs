@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use data_encoding::HEXUPPER;
 use x509_parser::asn1_rs::ToDer;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
@@ -41,7 +42,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 
     let Some(value) = known.and(attribute.as_str().ok()) else {
         let der = attribute.attr_value().to_der_vec().unwrap_or_default();
-        return der.iter().fold(text + "#", |text, byte| format!("{text}{byte:02X}"));
+        return format!("{text}#{}", HEXUPPER.encode(&der));
     };
 
     for (at, byte) in value.bytes().enumerate() {

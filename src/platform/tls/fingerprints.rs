@@ -5,6 +5,7 @@
 //! checked, or the holder of a revoked certificate could evade the revocation.
 
 use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXLOWER;
 use x509_parser::num_bigint::BigInt;
 
 use super::der::{self, BIT_STRING, INTEGER, SEQUENCE};
@@ -22,14 +23,9 @@ const CURVE_ORDERS: [&str; 3] = [
 /// Returns the SHA-256 fingerprints that a certificate may have had when it was issued. Its current
 /// fingerprint comes first.
 pub fn of(certificate: &[u8]) -> Vec<String> {
-    let fingerprint = |der: &[u8]| hex(digest(&SHA256, der).as_ref());
+    let fingerprint = |der: &[u8]| HEXLOWER.encode(digest(&SHA256, der).as_ref());
     let others = CURVE_ORDERS.iter().filter_map(|order| with_other_signature(certificate, order));
     [fingerprint(certificate)].into_iter().chain(others.map(|it| fingerprint(&it))).collect()
-}
-
-/// Bytes as lower-case hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Re-encodes a certificate with the signature (r, n - s), where n is `order`. Returns `None`

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use rand::Rng;
 use tradewind_model::text::file_text;
-use tradewind_model::text::hex::hex;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::failure::CommandFailure;
@@ -87,7 +87,7 @@ pub(crate) fn create(out: &Path) -> Result<(), CommandFailure> {
 
     let mut bytes = [0u8; 32];
     rand::rng().fill_bytes(&mut bytes);
-    let token = hex(&bytes);
+    let token = HEXLOWER.encode(&bytes);
 
     let failed = |error: std::io::Error| {
         CommandFailure::failed(format!("failed to write {}", out.display()))

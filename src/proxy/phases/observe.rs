@@ -59,7 +59,8 @@ pub(crate) fn finish(exchange: &mut Exchange, response: &mut Response<ProxyBody>
 }
 
 /// Formats a number as eight hexadecimal digits. They are computed in parallel within one `u64`,
-/// because most requests call this four times.
+/// because most requests call this four times. `data-encoding` takes three times as many
+/// instructions.
 fn hexadecimal(number: u32) -> [u8; 8] {
     let mut digits = u64::from(number);
     for (shift, mask) in [(16, 0xffff_0000_ffff), (8, 0xff_00ff_00ff_00ff), (4, ONES * 0xf)] {

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::fmt::Write;
 use std::net::IpAddr;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use http::HeaderMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
@@ -116,8 +117,7 @@ pub fn normal(path: &str) -> Cow<'_, str> {
     normal.push_str(parts.next().unwrap_or_default());
 
     for part in parts {
-        let octet = part.get(..2).filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
-        let octet = octet.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        let octet = part.as_bytes().first_chunk().copied().and_then(escaped_octet);
 
         match octet {
             Some(octet) if octet.is_ascii_alphanumeric() || b"-._~".contains(&octet) => {
@@ -131,6 +131,13 @@ pub fn normal(path: &str) -> Cow<'_, str> {
     }
 
     Cow::Owned(normal)
+}
+
+/// Decodes the two hexadecimal digits of a percent-escape.
+pub(crate) fn escaped_octet(digits: [u8; 2]) -> Option<u8> {
+    let mut octet = [0];
+    HEXLOWER_PERMISSIVE.decode_mut(&digits, &mut octet).ok()?;
+    Some(octet[0])
 }
 
 /// The first value of a query parameter, without decoding.

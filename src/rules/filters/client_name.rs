@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXLOWER;
 
 /// Replaces a client's name with the start of its SHA-256 digest, such as `sha256:2bb80d53`. An
 /// operator can compare the result with the digest of a known key.
@@ -16,8 +17,7 @@ pub fn redact(client: &str) -> String {
     }
 
     let digest = digest(&SHA256, client.as_bytes());
-    let bytes = digest.as_ref().iter().take(DIGEST_DIGITS / 2);
-    bytes.fold(DIGEST_PREFIX.to_owned(), |text, byte| text + &format!("{byte:02x}"))
+    format!("{DIGEST_PREFIX}{}", HEXLOWER.encode(&digest.as_ref()[..DIGEST_DIGITS / 2]))
 }
 
 /// Whether the name is an IP address or a /64 network, as for clients without a key.

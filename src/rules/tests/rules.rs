@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use data_encoding::HEXLOWER;
 use serde_json::json;
 use tradewind_test_support::repository_path;
 
@@ -27,14 +28,12 @@ fn assert_golden(name: &str, found: &str) {
 
 /// Sixteen bytes to a line.
 fn hexadecimal(bytes: &[u8]) -> String {
-    let line = |line: &[u8]| line.iter().map(|b| format!("{b:02x}")).collect::<String>() + "\n";
-    bytes.chunks(16).map(line).collect()
+    bytes.chunks(16).map(|line| HEXLOWER.encode(line) + "\n").collect()
 }
 
 fn from_hexadecimal(text: &str) -> Vec<u8> {
     let digits: String = text.split_whitespace().collect();
-    let byte = |index| u8::from_str_radix(&digits[index..index + 2], 16).unwrap();
-    (0..digits.len()).step_by(2).map(byte).collect()
+    HEXLOWER.decode(digits.as_bytes()).unwrap()
 }
 
 fn one(text: &str) -> ParsedRule {

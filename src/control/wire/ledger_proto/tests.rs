@@ -1,9 +1,9 @@
 //! Claims about single messages.
 
+use data_encoding::HEXLOWER;
 use proptest::prelude::*;
 use prost::Message;
 use tradewind_model::samples;
-use tradewind_model::text::hex::hex;
 use tradewind_test_support::repository_path;
 
 use super::*;
@@ -49,8 +49,10 @@ fn ledger_encoding_matches_golden_file() {
         ("override", encode_override(&samples::override_of(Some(b"body")))),
         ("certificate", encode_certificate(&samples::certificate())),
     ];
-    let shown: String =
-        lines.into_iter().map(|(name, bytes)| format!("{name} {}\n", hex(&bytes))).collect();
+    let shown: String = lines
+        .into_iter()
+        .map(|(name, bytes)| format!("{name} {}\n", HEXLOWER.encode(&bytes)))
+        .collect();
 
     let path = repository_path("tests/data/ledger/messages.hex");
     if std::env::var_os("UPDATE_EXPECT").is_some() {

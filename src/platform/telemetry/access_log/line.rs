@@ -7,9 +7,9 @@
 
 use std::borrow::Cow;
 
+use data_encoding::HEXLOWER;
 use http::Version;
 use memchr::{memchr, memchr2, memmem, memrchr};
-use tradewind_model::text::hex::hex;
 
 use crate::telemetry::access_log::json_text::{self, field_value, number, string};
 use crate::telemetry::access_log::timestamps;
@@ -253,7 +253,7 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
 
     if let Some(id) = &record.trace_id {
         line.extend_from_slice(b",\"trace_id\":");
-        string(Some(hex(id).as_bytes()), line);
+        string(Some(HEXLOWER.encode(id).as_bytes()), line);
     }
     if let Some(reason) = record.auth_failure {
         line.extend_from_slice(b",\"auth_failure\":");

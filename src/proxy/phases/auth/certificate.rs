@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use http::header::HeaderValue;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -126,7 +127,7 @@ fn identify(settings: &CertificateAuth, verified: &Verified<'_>, der: &[u8]) -> 
 }
 
 fn is_revoked(settings: &CertificateAuth, serial: &[u8], der: &[u8]) -> bool {
-    let serial = fingerprints::hex(serial);
+    let serial = HEXLOWER.encode(serial);
     let is_own = |listed: &String| listed.trim_start_matches('0') == serial.trim_start_matches('0');
     let listed = &settings.revoked_fingerprints;
     settings.revoked_serials.iter().any(is_own)

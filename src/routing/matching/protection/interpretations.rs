@@ -10,6 +10,8 @@ use std::ops::BitOr;
 
 use tradewind_model::rule::PathMatch;
 
+use crate::matching::matcher::escaped_octet;
+
 /// The most bytes in all interpretations of one path. It bounds the work for a path that needs
 /// every step.
 const MAX_BYTES: usize = 256 << 10;
@@ -233,8 +235,7 @@ fn encoded_character(text: &[u8]) -> Option<char> {
     let mut bytes = [0; 4];
     for (index, escape) in text.as_chunks::<3>().0.iter().take(bytes.len()).enumerate() {
         let [b'%', high, low] = *escape else { return None };
-        let digit = |digit: u8| char::from(digit).to_digit(16);
-        bytes[index] = u8::try_from(digit(high)? * 16 + digit(low)?).ok()?;
+        bytes[index] = escaped_octet([high, low])?;
         if let Ok(complete) = str::from_utf8(&bytes[..=index]) {
             return complete.chars().next();
         }

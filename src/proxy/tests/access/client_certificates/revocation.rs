@@ -1,6 +1,7 @@
 //! Single certificates that a filter refuses, and what becomes of their open tunnels and streams.
 
 use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXUPPER;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -28,7 +29,7 @@ fn certificate_can_be_revoked_by_serial_or_fingerprint() {
     let [stolen, kept] = [0x8a01, 0x8a010].map(|serial| numbered(&company, serial));
     let fingerprint = digest(&SHA256, &stolen.0[0]);
     let fingerprint =
-        Vec::from_iter(fingerprint.as_ref().iter().map(|it| format!("{it:02X}"))).join(":");
+        Vec::from_iter(fingerprint.as_ref().chunks(1).map(|it| HEXUPPER.encode(it))).join(":");
     for (key, value) in [
         ("revokedSerials", "8A01"),
         ("revokedSerials", "00:8a:01"),
