@@ -13,6 +13,7 @@ use tradewind_model::protocol::group::GroupMembership;
 use tradewind_platform::identity::grant::{Grant, PREFIX};
 use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::identity::name::Identity;
+use tradewind_platform::storage::text_file;
 use tradewind_platform::telemetry::clock::Clock;
 
 /// The most bytes read from a token file, which is several times the longest token.
@@ -152,11 +153,13 @@ impl SignedToken {
 }
 
 fn read_limited(source: impl Read) -> std::io::Result<String> {
-    std::io::read_to_string(source.take(MAX_FILE_BYTES))
+    text_file::read_from(source.take(MAX_FILE_BYTES))
 }
 
 #[cfg(test)]
 mod tests {
+    use tradewind_test_support::saved_forms;
+
     use super::*;
 
     #[test]
@@ -168,6 +171,16 @@ mod tests {
         for text in ["first", "second"] {
             std::fs::write(&path, format!("{text}\n")).unwrap();
             assert_eq!(source.text().as_deref(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn join_token_file_is_independent_of_encoding_and_line_endings() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let source = JoinTokenSource::File(file.path().to_owned());
+        for bytes in saved_forms("token\n") {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(source.text().as_deref(), Ok("token"));
         }
     }
 

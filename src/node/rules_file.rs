@@ -22,6 +22,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::WallTime;
 use tradewind_model::text::file_text;
+use tradewind_platform::storage::text_file;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_rules::schema::read_state::ReadState;
@@ -168,10 +169,7 @@ impl RulesFileLoader {
 /// A rule that differs from its version in `loaded` is checked like a write. Until a file has been
 /// loaded, all rules are treated as stored, so that an upgrade cannot stop the node.
 fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<FileRules, String> {
-    let files = |path: &str| {
-        let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
-        bytes.and_then(file_text::decode)
-    };
+    let files = |path: &str| text_file::read(&folder.join(path)).map_err(|error| error.to_string());
 
     let is_start = loaded.is_none();
     let mut state = match loaded.clone() {
@@ -243,6 +241,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_test_support::saved_forms;
+
     use super::*;
 
     /// A rule that is refused if it is new, because it can never match.
@@ -255,6 +255,18 @@ mod tests {
 
     fn reload(before: &str, text: &str) -> Result<FileRules, String> {
         parse(text, Path::new(""), Some(Arc::new(start(before).unwrap())))
+    }
+
+    #[test]
+    fn rules_file_is_independent_of_encoding_and_line_endings() {
+        let text = "id: a\ndata:\n  respond:\n    body: |\n      caf\u{e9}\n      closed\n";
+        let path = Path::new("rules.yaml");
+
+        for bytes in saved_forms(text) {
+            assert_eq!(load(Ok(bytes), path, None).unwrap(), start(text).unwrap());
+        }
+        let refusal = load(Ok(b"id: a\n# caf\xe9\n".to_vec()), path, None).unwrap_err();
+        assert!(refusal.contains("rules.yaml: line 2 is not valid UTF-8"), "{refusal}");
     }
 
     #[test]

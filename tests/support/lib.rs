@@ -1,4 +1,4 @@
-//! What the tests of all crates share: the repository's files and seeds.
+//! What the tests of all crates share: the repository's files, encodings and seeds.
 //!
 //! Depends on no other crate of the workspace, so that all of them can depend on it.
 
@@ -11,6 +11,20 @@ use rand_chacha::ChaCha8Rng;
 pub fn repository_path(relative: impl AsRef<Path>) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     root.expect("this package is in tests/support").join(relative)
+}
+
+/// A text in each form in which editors and shells save it: UTF-8 with and without a byte-order
+/// mark, and UTF-16 with a mark, each with Unix and Windows line ends.
+pub fn saved_forms(text: &str) -> Vec<Vec<u8>> {
+    let mut forms = Vec::new();
+    for text in [text.to_owned(), text.replace('\n', "\r\n")] {
+        let marked = format!("\u{feff}{text}");
+        forms.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
+        forms.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
+        forms.push(marked.into_bytes());
+        forms.push(text.into_bytes());
+    }
+    forms
 }
 
 /// The seed in the variable `TEST_SEED`, or else this fixed one. Prints it, for a failing test.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use tradewind_model::text::file_text;
 
 use super::api::object::{ConfigMap, Key, Object, Secret};
 use super::cluster::Cluster;
@@ -53,7 +54,7 @@ pub(super) fn data(cluster: &Cluster, namespace: &str, name: &str) -> BTreeMap<S
     let Some(secret) = cluster.find::<Secret>(namespace, name) else { return BTreeMap::new() };
     let decoded = secret.spec.data.iter().filter_map(|(key, text)| {
         let bytes = STANDARD.decode(text.split_whitespace().collect::<String>()).ok()?;
-        Some((key.clone(), String::from_utf8(bytes).ok()?))
+        Some((key.clone(), file_text::decode(bytes).ok()?))
     });
     decoded.chain(secret.spec.string_data.clone()).collect()
 }

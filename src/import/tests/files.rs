@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use tradewind_model::text::file_text::decode;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_rules::wire::format::newest_feature;
-use tradewind_test_support::repository_path;
+use tradewind_test_support::{repository_path, saved_forms};
 
 use crate::documents::Documents;
 use crate::translation::Import;
@@ -56,14 +56,8 @@ fn import_is_independent_of_encoding_and_line_endings() {
         let text = std::fs::read_to_string(folder().join(name)).unwrap();
         let expected = import(name, text.clone().into_bytes()).to_yaml().unwrap();
 
-        let windows = text.replace('\n', "\r\n");
-        let words: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let forms = [
-            windows.clone().into_bytes(),
-            format!("\u{feff}{windows}").into_bytes(),
-            [&[0xff, 0xfe][..], &words].concat(),
-            text.trim_end().as_bytes().to_vec(),
-        ];
+        let mut forms = saved_forms(&text);
+        forms.push(text.trim_end().as_bytes().to_vec());
 
         for (form, bytes) in forms.into_iter().enumerate() {
             assert_eq!(import(name, bytes).to_yaml().unwrap(), expected, "{name}, form {form}");

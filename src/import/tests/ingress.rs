@@ -1,6 +1,9 @@
 //! Ingresses with the annotations and the ConfigMap of ingress-nginx.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use tradewind_test_support::saved_forms;
 
 use crate::choices::Choices;
 use crate::draft::Draft;
@@ -406,6 +409,19 @@ fn basic_auth_users_are_loaded_from_secret() {
     let all = drafts(&[secret, web]);
     assert_eq!(filter(&all[0], "basicAuth")["users"], json!([USER]));
     assert!(!is_closed(&all[0]));
+}
+
+#[test]
+fn users_in_secret_are_independent_of_encoding_and_line_endings() {
+    for bytes in saved_forms(&format!("{USER}\n")) {
+        let data = json!({ "auth": STANDARD.encode(bytes) });
+        let secret = json!({ "kind": "Secret", "metadata": { "name": "staff" }, "data": data });
+        let web = ingress("web", "/", &[("auth-type", "basic"), ("auth-secret", "staff")]);
+
+        let all = drafts(&[secret, web]);
+
+        assert_eq!(filter(&all[0], "basicAuth")["users"], json!([USER]));
+    }
 }
 
 #[test]

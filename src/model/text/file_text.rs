@@ -3,40 +3,53 @@
 //! This module also recognises the temporary files of editors and operating systems. It does no IO
 //! and parses no file format.
 
-/// Decodes a file as UTF-8 or UTF-16, which is detected as in YAML 1.2.2, section 5.2.
-///
-/// Byte-order marks are removed, including those at line starts in concatenated files. The error
-/// describes the invalid encoding.
-pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(&bytes, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(&bytes, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let read = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            let line = 1 + read.iter().filter(|byte| **byte == b'\n').count();
-            format!("line {line} is not valid UTF-8; save the file as UTF-8")
-        })?,
-    };
-
-    if !text.contains(BYTE_ORDER_MARK) {
-        return Ok(text);
-    }
-
-    let text =
-        text.trim_start_matches(BYTE_ORDER_MARK).replace(&format!("\n{BYTE_ORDER_MARK}"), "\n");
-    Ok(text)
+/// The text of a file, with U+FFFD in place of invalid bytes.
+#[derive(Debug)]
+pub struct LossyText {
+    /// The text, without byte-order marks.
+    pub text: String,
+    /// The name of the file's encoding, such as `UTF-8`.
+    pub encoding: &'static str,
+    has_replacements: bool,
 }
 
-fn utf16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, odd) = bytes.as_chunks();
-    let words: Vec<u16> = pairs.iter().map(|pair| word(*pair)).collect();
+impl LossyText {
+    /// Whether invalid bytes were replaced in this line of the text.
+    pub fn is_damaged(&self, line: &str) -> bool {
+        self.has_replacements && line.contains(char::REPLACEMENT_CHARACTER)
+    }
+}
 
-    match String::from_utf16(&words) {
-        Ok(text) if odd.is_empty() => Ok(text),
-        _ => {
-            Err("the file starts with a UTF-16 byte order mark but is not valid UTF-16".to_string())
+/// Decodes a file like [`decode_lossy`], but refuses invalid bytes. The error names their line and
+/// the encoding.
+pub fn decode(bytes: impl AsRef<[u8]>) -> Result<String, String> {
+    let file = decode_lossy(bytes.as_ref());
+
+    for (number, line) in (1..).zip(file.text.lines()) {
+        if file.is_damaged(line) {
+            let encoding = file.encoding;
+            return Err(format!("line {number} is not valid {encoding}; save the file as UTF-8"));
+        }
+        // Zero bytes are valid UTF-8, but no parser would explain them.
+        if line.contains('\0') {
+            return Err(format!(
+                "line {number} contains a zero byte, as in UTF-16 without a byte-order mark; save \
+                 the file as UTF-8"
+            ));
         }
     }
+
+    Ok(file.text)
+}
+
+/// Decodes a file as UTF-8, or as UTF-16 if it begins with that byte-order mark. This is for files
+/// that remain useful if a part of them is invalid.
+///
+/// Byte-order marks are removed, including those at line starts in concatenated files.
+pub fn decode_lossy(bytes: &[u8]) -> LossyText {
+    let (text, encoding, has_replacements) = encoding_rs::UTF_8.decode(bytes);
+    let lines = text.split_inclusive('\n').map(|line| line.trim_start_matches(BYTE_ORDER_MARK));
+    LossyText { text: lines.collect(), encoding: encoding.name(), has_replacements }
 }
 
 /// Returns advice if the text has a copy-and-paste artefact that breaks parsers: a Markdown fence
@@ -65,32 +78,29 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 
 #[cfg(test)]
 mod tests {
+    use tradewind_test_support::saved_forms;
+
     use super::*;
 
     #[test]
-    fn decodes_utf8_and_utf16_with_optional_bom() {
-        let text = "id: caf\u{e9} \u{1f980}\n";
-        let marked = format!("{BYTE_ORDER_MARK}{text}");
-        let words = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
-        let little = |text| words(text).into_iter().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-        let big = |text| words(text).into_iter().flat_map(u16::to_be_bytes).collect::<Vec<u8>>();
-
-        for bytes in [
-            text.as_bytes().to_vec(),
-            marked.as_bytes().to_vec(),
-            little(&marked),
-            big(&marked),
-            little(text),
-            big(text),
-        ] {
+    fn decodes_utf8_and_utf16_with_bom() {
+        let text = "id: caf\u{e9} \u{1f980} \u{fffd}";
+        for bytes in saved_forms(text) {
             assert_eq!(decode(bytes).unwrap(), text);
         }
+        assert_eq!(decode(b"").unwrap(), "");
+    }
 
-        let odd = little(&marked)[..9].to_vec();
-        assert!(decode(odd).unwrap_err().contains("UTF-16"));
-        let latin = decode(b"id: a\nb: caf\xe9\n".to_vec()).unwrap_err();
-        assert!(latin.starts_with("line 2 is not valid UTF-8"), "{latin}");
-        assert_eq!(decode(Vec::new()).unwrap(), "");
+    #[test]
+    fn invalid_text_is_refused_with_line_and_encoding() {
+        for (bytes, cause) in [
+            (&b"id: a\nb: caf\xe9\n"[..], "line 2 is not valid UTF-8"),
+            (b"\xff\xfea\0\n\0b", "line 2 is not valid UTF-16LE"),
+            (b"\xfe\xff\xd8\0\0a", "line 1 is not valid UTF-16BE"),
+            (b"i\0d\0", "line 1 contains a zero byte, as in UTF-16 without a byte-order mark"),
+        ] {
+            assert_eq!(decode(bytes), Err(format!("{cause}; save the file as UTF-8")));
+        }
     }
 
     #[test]

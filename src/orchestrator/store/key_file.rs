@@ -153,7 +153,7 @@ pub(crate) fn new_key(path: &Path) -> Result<PrivateKey, StoreError> {
 fn read(path: &Path) -> Result<Option<ClusterKeys>, StoreError> {
     let text = match fs::read(path) {
         // Editors may have added a byte-order mark and carriage returns to a copy.
-        Ok(bytes) => file_text::decode(bytes).unwrap_or_default().replace('\r', ""),
+        Ok(bytes) => file_text::decode_lossy(&bytes).text.replace('\r', ""),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(StoreError::io("read", path)(error)),
     };

@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tradewind_model::text::file_text::is_temporary;
+use tradewind_model::text::file_text::{decode_lossy, is_temporary};
 
 /// Lists the certificate files of a configured path, sorted by name. If a directory has none, its
 /// subdirectories are searched, as certbot's `live` requires.
@@ -101,9 +101,9 @@ fn is_companion(file: &Path, files: &[PathBuf]) -> bool {
 
 /// Whether a file holds a certificate, with a key in the same file or in a `.key` file beside it.
 fn is_certificate_with_key(file: &Path) -> bool {
-    let text = std::fs::read(file).unwrap_or_default();
-    let has = |part: &str| memchr::memmem::find(&text, part.as_bytes()).is_some();
-    has("BEGIN CERTIFICATE") && (has("PRIVATE KEY-----") || file.with_extension("key").is_file())
+    let text = decode_lossy(&std::fs::read(file).unwrap_or_default()).text;
+    let has_key = || text.contains("PRIVATE KEY-----") || file.with_extension("key").is_file();
+    text.contains("BEGIN CERTIFICATE") && has_key()
 }
 
 /// Lists a directory's certificate files and its non-hidden subdirectories, both sorted.
@@ -130,6 +130,8 @@ fn name(path: &Path) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
+
+    use tradewind_test_support::saved_forms;
 
     use super::*;
 
@@ -187,7 +189,9 @@ mod tests {
         let at = |name: &str| directory.path().join(name);
         assert_eq!(key_file(&at("a.pem")), Some(at("a-key.pem")));
         let whole = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
-        std::fs::write(at("a-key.pem"), whole).unwrap();
-        assert_eq!(found(directory.path()), ["a-key.pem", "a.pem", "b.crt"], "it has both");
+        for bytes in saved_forms(whole) {
+            std::fs::write(at("a-key.pem"), bytes).unwrap();
+            assert_eq!(found(directory.path()), ["a-key.pem", "a.pem", "b.crt"], "it has both");
+        }
     }
 }

@@ -42,8 +42,7 @@ impl Pem {
         }
 
         // Text around the blocks may have any encoding.
-        let text = file_text::decode(bytes.to_vec())
-            .unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+        let text = file_text::decode_lossy(bytes).text;
 
         let mut pem = Pem::default();
         let mut rest = &text[..];
@@ -117,6 +116,8 @@ const DASHES: &str = "-----";
 
 #[cfg(test)]
 mod tests {
+    use tradewind_test_support::saved_forms;
+
     use super::*;
 
     const ONE: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
@@ -139,8 +140,9 @@ mod tests {
             let read = Pem::read(text.as_bytes()).unwrap().certificates;
             assert_eq!(read, [vec![1, 2, 3].into(), vec![4, 5, 6].into()], "{text:?}");
         }
-        let wide: Vec<u8> = both.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(Pem::read(&wide).unwrap().certificates.len(), 2);
+        for bytes in saved_forms(&both) {
+            assert_eq!(Pem::read(&bytes).unwrap().certificates.len(), 2);
+        }
         let latin = [b"friendlyName: caf\xe9\n", both.as_bytes()].concat();
         assert_eq!(Pem::read(&latin).unwrap().certificates.len(), 2);
     }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ArgAction, Command};
 use toml::{Table, Value};
 use tradewind_model::text::file_text;
+use tradewind_platform::storage::text_file;
 use tradewind_rules::schema::problems::did_you_mean;
 
 use super::syntax_hints::flag_meant;
@@ -38,8 +39,7 @@ pub(crate) fn expand(
         ))
         .evidence(why)
     };
-    let text = std::fs::read(&path).map_err(|error| error.to_string()).and_then(file_text::decode);
-    let text = text.map_err(failure)?;
+    let text = text_file::read(&path).map_err(|error| failure(error.to_string()))?;
     let table: Table = text.parse().map_err(|error: toml::de::Error| {
         let hint = file_text::copied(&text).unwrap_or_default();
         failure(format!("{error}{hint}"))
@@ -203,13 +203,14 @@ mod tests {
 
     use clap::parser::ValueSource;
     use clap::{CommandFactory, Parser};
+    use tradewind_test_support::saved_forms;
 
     use super::*;
     use crate::cli::arguments::{self, Arguments};
     use crate::cli::servers::node_arguments::NodeArguments;
 
     fn expanded(
-        text: &str,
+        text: impl AsRef<[u8]>,
         words: &[&str],
         variables: &[(&str, &str)],
     ) -> Result<Vec<OsString>, String> {
@@ -218,7 +219,7 @@ mod tests {
 
     fn expanded_for(
         role: &str,
-        text: &str,
+        text: impl AsRef<[u8]>,
         words: &[&str],
         variables: &[(&str, &str)],
     ) -> Result<Vec<OsString>, String> {
@@ -357,9 +358,16 @@ mod tests {
     }
 
     #[test]
-    fn config_file_may_start_with_bom() {
-        let node = node(expanded("\u{feff}id = \"fra1\"\r\n", &[], &[]).unwrap());
-        assert_eq!(node.id, "fra1");
+    fn config_file_is_independent_of_encoding_and_line_endings() {
+        for bytes in saved_forms("id = \"fra1\" # caf\u{e9}\n[drain]\ntimeout = \"9s\"\n") {
+            let node = node(expanded(bytes, &[], &[]).unwrap());
+
+            assert_eq!(node.id, "fra1");
+            assert_eq!(node.common.drain_timeout.as_deref(), Some("9s"));
+        }
+
+        let refusal = expanded(b"id = \"fra1\"\n# caf\xe9\n", &[], &[]).unwrap_err();
+        assert!(refusal.contains("line 2 is not valid UTF-8"), "{refusal}");
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use data_encoding::HEXLOWER;
 use rand::Rng;
-use tradewind_model::text::file_text;
 use tradewind_model::text::suggested_command::SuggestedCommand;
+use tradewind_platform::storage::text_file;
 
 use super::failure::CommandFailure;
 use super::output::say;
@@ -59,10 +59,9 @@ pub(crate) fn read_password(path: &Path) -> Result<String, CommandFailure> {
 }
 
 fn read_file(what: &str, path: &Path) -> Result<String, CommandFailure> {
-    let text = std::fs::read(path).map_err(|error| error.to_string()).and_then(file_text::decode);
-    text.map_err(|error| {
+    text_file::read(path).map_err(|error| {
         let cause = format!("failed to read {what} {}", path.display());
-        CommandFailure::configuration(cause).evidence(error)
+        CommandFailure::configuration(cause).evidence(error.to_string())
     })
 }
 
@@ -107,6 +106,8 @@ pub(crate) const MIN_TOKEN_LENGTH: usize = 16;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_test_support::saved_forms;
+
     use super::*;
 
     #[test]
@@ -114,10 +115,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("token");
         let token = "0123456789abcdef0123456789abcdef";
-        let wide: Vec<u8> =
-            format!("\u{feff}{token}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let marked = format!("\u{feff}{token}\n").into_bytes();
-        for bytes in [format!("{token}\r\n").into_bytes(), marked, wide] {
+        for bytes in saved_forms(&format!("{token}\n")) {
             std::fs::write(&path, bytes).unwrap();
             assert_eq!(read(Some(&path)).unwrap().as_deref(), Some(token));
         }

@@ -16,6 +16,7 @@ use serde_json::Value;
 use tower::BoxError;
 use tradewind_platform::http_client::client::HttpClient;
 use tradewind_platform::http_client::dialer::HttpDialer;
+use tradewind_platform::storage::text_file;
 
 use super::connection::{OPTIONS, TIMEOUT};
 use super::exec_plugin::{ExecPlugin, PluginCredential};
@@ -240,7 +241,7 @@ impl TokenSource {
         match self {
             TokenSource::None | TokenSource::Plugin(_) => Ok(None),
             TokenSource::Text(text) => Ok(Some(text.clone())),
-            TokenSource::File(path) => Ok(Some(std::fs::read_to_string(path)?.trim().to_owned())),
+            TokenSource::File(path) => Ok(Some(text_file::read(path)?.trim().to_owned())),
         }
     }
 }

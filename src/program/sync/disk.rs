@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tradewind_import::host::ConfigHost;
 use tradewind_model::text::file_text;
+use tradewind_platform::storage::text_file;
 
 /// The machine on which this process runs.
 pub(crate) struct LocalMachine;
@@ -15,8 +16,8 @@ impl ConfigHost for LocalMachine {
     }
 
     fn read(&self, path: &Path) -> io::Result<Option<String>> {
-        match std::fs::read(path) {
-            Ok(bytes) => file_text::decode(bytes).map(Some).map_err(io::Error::other),
+        match text_file::read(path) {
+            Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             // Ignore a directory called `.env`, which is often a virtual environment of Python.
             Err(_) if path.ends_with(".env") && path.is_dir() => Ok(None),

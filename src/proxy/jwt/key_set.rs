@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::Value;
+use tradewind_model::text::file_text;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::TokenAuth;
 
@@ -38,10 +39,9 @@ struct UnverifiedToken<'t> {
 
 impl KeySet {
     /// Parses a JWKS document. Keys that cannot verify a supported kind of signature are ignored.
-    pub fn read(text: &[u8]) -> Result<KeySet, KeySetError> {
-        // Skip the byte order mark that some editors and servers on Windows add.
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-        let document: Value = serde_json::from_slice(text).map_err(|_| KeySetError::Malformed)?;
+    pub fn read(bytes: &[u8]) -> Result<KeySet, KeySetError> {
+        let text = file_text::decode(bytes).map_err(|_| KeySetError::Malformed)?;
+        let document: Value = serde_json::from_str(&text).map_err(|_| KeySetError::Malformed)?;
         let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
 
         let keys: Vec<IssuerKey> = listed.iter().filter_map(IssuerKey::read).collect();

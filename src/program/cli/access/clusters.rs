@@ -9,6 +9,7 @@ use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_platform::identity::grant;
 use tradewind_platform::identity::grant::{BadToken, Grant};
 use tradewind_platform::identity::group_token::JoinToken;
+use tradewind_platform::storage::text_file;
 
 use crate::cli::connection::{FleetArguments, LOCAL_CLUSTER, ORCHESTRATOR};
 use crate::cli::values::entries;
@@ -57,7 +58,7 @@ pub(crate) enum ClusterCommand {
 pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailure> {
     let token = match arguments.token {
         Some(token) => token,
-        None => std::io::read_to_string(std::io::stdin()).map_err(|error| {
+        None => text_file::read_from(std::io::stdin()).map_err(|error| {
             CommandFailure::usage(format!("failed to read standard input: {error}"))
         })?,
     };

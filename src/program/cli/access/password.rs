@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write, stderr, stdin};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use tradewind_platform::storage::text_file;
 
 use crate::console::failure::CommandFailure;
 use crate::console::output::say;
@@ -49,6 +50,8 @@ fn read() -> std::io::Result<String> {
         stdin().read_line(&mut line)?;
     }
 
+    // The first line of a file may begin with a byte-order mark.
+    let line = text_file::read_from(line.as_bytes())?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 

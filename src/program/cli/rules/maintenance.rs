@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tradewind_control::wire::rules::maintenance::{self, EVERY_HOST, same_host};
 use tradewind_platform::identity::host_expression::matches_any;
 use tradewind_platform::identity::hosts::overlap;
+use tradewind_platform::storage::text_file;
 use tradewind_rules::schema::problems::did_you_mean;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::schema::section::Normal;
@@ -136,7 +137,7 @@ fn response(arguments: &OnArguments) -> Result<Value, CommandFailure> {
     let mut headers = Vec::new();
     let mut body = arguments.body.clone();
     if let Some(file) = &arguments.body_file {
-        body = std::fs::read_to_string(file).map_err(|error| {
+        body = text_file::read(file).map_err(|error| {
             CommandFailure::failed(format!("failed to read {}: {error}", file.display()))
         })?;
         let content_type = content_type(file);

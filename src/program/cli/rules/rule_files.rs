@@ -4,13 +4,12 @@
 //! are read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tradewind_model::ids::RuleId;
-use tradewind_model::text::file_text;
 use tradewind_model::text::suggested_command::SuggestedCommand;
+use tradewind_platform::storage::text_file;
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::schema::read_state::{IsStored, ReadState};
 use tradewind_rules::wire::document::{ParsedRule, read_file};
@@ -69,11 +68,11 @@ impl RulePaths {
             } else if path.is_dir() {
                 let folder = RuleFolder::read(path, self.recursive, &mut visited)?;
                 for file in &folder.files {
-                    sources.push(RuleFileText::of_file(file, std::fs::read(file))?);
+                    sources.push(RuleFileText::of_file(file, text_file::read(file))?);
                 }
                 folders.push(folder);
             } else {
-                sources.push(RuleFileText::of_file(path, std::fs::read(path))?);
+                sources.push(RuleFileText::of_file(path, text_file::read(path))?);
             }
         }
 
@@ -169,7 +168,8 @@ pub(crate) fn read_content(
     is_stored: &IsStored,
     is_start: bool,
 ) -> Result<Vec<ParsedRule>, CommandFailure> {
-    let sources = [RuleFileText::of_file(path, content)?];
+    let text = content.and_then(|bytes| text_file::read_from(bytes.as_slice()));
+    let sources = [RuleFileText::of_file(path, text)?];
     let parsed = match parse(&sources, || ReadState::of_write(is_stored.clone())) {
         Err(failure) if is_start => {
             let accepted = parse(&sources, ReadState::of_accepted_file);
@@ -203,10 +203,8 @@ fn parse(
 
     // Parse every file, and collect its problems instead of stopping at the first.
     for RuleFileText { name, text, folder } in sources {
-        let beside = |path: &str| {
-            let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
-            bytes.and_then(file_text::decode)
-        };
+        let beside =
+            |path: &str| text_file::read(&folder.join(path)).map_err(|error| error.to_string());
 
         let mut state = new_state();
         match read_file(text, &beside, &mut state) {
@@ -294,24 +292,20 @@ impl ParsedFiles {
 
 impl RuleFileText {
     fn of_standard_input() -> Result<RuleFileText, CommandFailure> {
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().read_to_end(&mut bytes).map(|_| bytes);
+        let read = text_file::read_from(std::io::stdin());
         RuleFileText::new("standard input".to_string(), Path::new(""), read)
     }
 
-    fn of_file(
-        path: &Path,
-        read: std::io::Result<Vec<u8>>,
-    ) -> Result<RuleFileText, CommandFailure> {
+    fn of_file(path: &Path, read: std::io::Result<String>) -> Result<RuleFileText, CommandFailure> {
         RuleFileText::new(path.display().to_string(), path.parent().unwrap_or(Path::new("")), read)
     }
 
     fn new(
         name: String,
         folder: &Path,
-        read: std::io::Result<Vec<u8>>,
+        read: std::io::Result<String>,
     ) -> Result<RuleFileText, CommandFailure> {
-        match read.map_err(|error| error.to_string()).and_then(file_text::decode) {
+        match read {
             Ok(text) => Ok(RuleFileText { name, text, folder: folder.to_owned() }),
             Err(error) => Err(CommandFailure::failed(format!("failed to read {name}: {error}"))),
         }
@@ -327,6 +321,8 @@ impl RuleFileText {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
+
+    use tradewind_test_support::saved_forms;
 
     use super::*;
     use crate::cli::rules::rule_folders::has_rules;
@@ -344,6 +340,30 @@ mod tests {
         let paths = RulePaths { paths, files: Vec::new(), recursive };
         let (rules, _) = read_to_validate(&paths).map_err(|failure| failure.to_string())?;
         Ok(rules.iter().map(|rule| rule.id.to_string()).collect())
+    }
+
+    #[test]
+    fn rule_file_is_independent_of_encoding_and_line_endings() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let paths = vec![file.path().display().to_string()];
+        let paths = RulePaths { paths, files: Vec::new(), recursive: false };
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            read_to_validate(&paths).map(|(rules, _)| rules).map_err(|failure| failure.to_string())
+        };
+
+        for text in [
+            "id: a\ndata:\n  respond:\n    body: |\n      caf\u{e9}\n      closed\n",
+            "{\"id\": \"a\",\n \"data\": {\"respond\": {\"body\": \"caf\u{e9}\"}}}\n",
+        ] {
+            let clean = read(text.as_bytes()).unwrap();
+            for bytes in saved_forms(text) {
+                assert_eq!(read(&bytes).unwrap(), clean);
+            }
+        }
+
+        let refusal = read(b"id: a\ndata: { respond: { body: caf\xe9 } }\n").unwrap_err();
+        assert!(refusal.contains("line 2 is not valid UTF-8"), "{refusal}");
     }
 
     #[test]

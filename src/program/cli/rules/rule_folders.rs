@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tradewind_model::text::file_text;
+use tradewind_platform::storage::text_file;
 use tradewind_rules::wire::document::defined_ids;
 
 use crate::console::client::ClientWrite;
@@ -145,14 +146,12 @@ fn ids_in(file: &Path) -> Result<Vec<String>, CommandFailure> {
     if !is_rule_file(file) {
         let is_small =
             file.metadata().is_ok_and(|it| it.is_file() && it.len() <= MAX_OTHER_FILE_BYTES);
-        let bytes = if is_small { std::fs::read(file).ok() } else { None };
-        let text = bytes.and_then(|bytes| file_text::decode(bytes).ok());
+        let text = if is_small { text_file::read(file).ok() } else { None };
         return Ok(text.and_then(|text| defined_ids(&text)).unwrap_or_default());
     }
 
     let bytes = std::fs::read(file).map_err(|error| unreadable(file, &error))?;
-    let text = file_text::decode(bytes.clone())
-        .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let text = file_text::decode_lossy(&bytes).text;
     Ok(defined_ids(&text).unwrap_or_else(|| values_of_id_keys(&text)))
 }
 

@@ -14,7 +14,6 @@ use tradewind_engine::config::Pace;
 use tradewind_model::ids::{NodeId, PeerAddr};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::limits;
-use tradewind_model::text::file_text;
 use tradewind_node::joined::Joined;
 use tradewind_node::joining::admission::NodeAdmission;
 use tradewind_node::joining::error::JoinError;
@@ -25,6 +24,7 @@ use tradewind_node::lifecycle::shutdown::DrainPace;
 use tradewind_node::{Node, NodeError, NodeOptions, machine, rules_file};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::net::sockets::{InheritedSockets, all_interfaces};
+use tradewind_platform::storage::text_file;
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::service;
 use tradewind_platform::tls::store::Certificates;
@@ -450,8 +450,8 @@ fn with_host_label(
 }
 
 fn read_distances(path: &Path) -> Result<Arc<SimulatedDistances>, String> {
-    let read = std::fs::read(path).map_err(|error| error.to_string()).and_then(file_text::decode);
-    let text = read.map_err(|error| format!("--simulate {}: {error}", path.display()))?;
+    let text =
+        text_file::read(path).map_err(|error| format!("--simulate {}: {error}", path.display()))?;
     SimulatedDistances::parse(&text, |text| parse_duration(text).ok())
         .map(Arc::new)
         .map_err(|error| format!("--simulate {}: {error}", path.display()))

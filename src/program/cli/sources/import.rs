@@ -1,7 +1,6 @@
 //! `import`: rules from files of Traefik, Compose and Kubernetes.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::Path;
 
 use clap::Args;
@@ -10,7 +9,7 @@ use tradewind_import::choices::NodePort;
 use tradewind_import::documents::Documents;
 use tradewind_import::host::ConfigHost;
 use tradewind_import::translation::Import;
-use tradewind_model::text::file_text;
+use tradewind_platform::storage::text_file;
 use tradewind_rules::wire::lines::problems_of_file;
 use tradewind_rules::wire::other_proxies::OtherProxy;
 
@@ -148,12 +147,10 @@ fn files(named: &[String]) -> Result<Vec<InputFile>, CommandFailure> {
 }
 
 fn read(file: &str) -> Result<(String, String), CommandFailure> {
-    let mut bytes = Vec::new();
-    let (name, read) = match file {
-        "-" => ("standard input", std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)),
-        file => (file, std::fs::read(file)),
+    let (name, text) = match file {
+        "-" => ("standard input", text_file::read_from(std::io::stdin())),
+        file => (file, text_file::read(Path::new(file))),
     };
-    let text = read.map_err(|error| error.to_string()).and_then(file_text::decode);
     let text =
         text.map_err(|error| CommandFailure::failed(format!("failed to read {name}: {error}")))?;
     Ok((name.to_owned(), text))

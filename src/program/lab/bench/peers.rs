@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde::Deserialize;
+use tradewind_platform::storage::text_file;
 
 use super::certificate::BenchCertificate;
 use super::process::Process;
@@ -66,7 +67,7 @@ const ACCESS_LOG: &str = "access.log";
 impl Description {
     pub(super) fn read(path: &Path) -> Result<Description, AnyError> {
         let shown = path.display();
-        let text = std::fs::read_to_string(path).map_err(|error| format!("{shown}: {error}"))?;
+        let text = text_file::read(path).map_err(|error| format!("{shown}: {error}"))?;
         Description::parse(&text, &shown.to_string())
     }
 

@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use tradewind_model::login::KeySource;
 use tradewind_rules::filters::TokenLocation;
-use tradewind_test_support::repository_path;
+use tradewind_test_support::{repository_path, saved_forms};
 
 use super::*;
 
@@ -129,6 +129,13 @@ fn jwk_accepts_padding_leading_zeros_and_standard_base64() {
         assert_ne!(jwk[field], text);
         jwk[field] = json!(text);
         assert_eq!(verified(&jwk, &token), Ok(()), "{jwk}");
+    }
+}
+
+#[test]
+fn key_set_is_independent_of_encoding_and_line_endings() {
+    for bytes in saved_forms(&format!("{:#}", json!({ "keys": [rsa_jwk()] }))) {
+        assert!(KeySet::read(&bytes).unwrap().has_key("a"));
     }
 }
 

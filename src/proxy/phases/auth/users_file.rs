@@ -1,27 +1,30 @@
 //! Parses a `usersFile`, which has one user per line. An invalid line does not affect the others.
 
 use tradewind_model::login::User;
+use tradewind_model::text::file_text;
 use tradewind_rules::filters::kinds::hash_cost::{HashCost, HashKind};
 use tradewind_rules::filters::kinds::passwords::read_line;
 
 /// Parses an `htpasswd` file. Returns its users, and an error message for each invalid line.
 pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
-    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
+    let file = file_text::decode_lossy(content);
 
     let mut users = Vec::new();
     let mut faults = Vec::new();
-    for (index, line) in content.split(|byte| *byte == b'\n').enumerate() {
+    for (index, line) in file.text.lines().enumerate() {
         let line = line.trim_ascii();
-        if line.is_empty() || line.starts_with(b"#") {
+        if line.is_empty() || line.starts_with('#') {
             continue;
         }
 
         let number = index + 1;
-        match std::str::from_utf8(line).map(read_line) {
-            Ok(Ok(user)) if is_complete(&user.hash) => users.push(user),
-            Ok(Ok(_)) => faults.push(format!("line {number}: the hash is truncated or too long")),
-            Ok(Err(invalid)) => faults.push(format!("line {number}: {}", invalid.detail)),
-            Err(_) => faults.push(format!("line {number}: invalid UTF-8")),
+        match read_line(line) {
+            _ if file.is_damaged(line) => {
+                faults.push(format!("line {number}: invalid {}", file.encoding));
+            }
+            Ok(user) if is_complete(&user.hash) => users.push(user),
+            Ok(_) => faults.push(format!("line {number}: the hash is truncated or too long")),
+            Err(invalid) => faults.push(format!("line {number}: {}", invalid.detail)),
         }
     }
 
@@ -43,6 +46,8 @@ fn is_complete(hash: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_test_support::saved_forms;
+
     use super::*;
 
     #[test]
@@ -62,6 +67,16 @@ mod tests {
             faults,
             ["line 4: a user entry must have the form NAME:HASH", "line 5: invalid UTF-8"]
         );
+    }
+
+    #[test]
+    fn users_file_is_independent_of_encoding_and_line_endings() {
+        for bytes in saved_forms("# staff\nren\u{e9}:$apr1$b8x0aGYf$cF76lu4eTlli2lgyZBsEi.\n") {
+            let (users, faults) = read(&bytes);
+
+            assert!(faults.is_empty(), "{faults:?}");
+            assert_eq!(users[0].name.as_str(), "ren\u{e9}");
+        }
     }
 
     #[test]
