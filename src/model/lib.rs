@@ -22,6 +22,7 @@ pub mod protocol;
 pub mod reports;
 pub mod rule;
 
+pub mod backoff;
 pub mod ids;
 pub mod limits;
 pub mod lock;

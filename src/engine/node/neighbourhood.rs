@@ -18,6 +18,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use tracing::debug;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
@@ -53,7 +54,7 @@ pub(super) struct Neighbourhood {
     asking: BTreeMap<PeerAddr, Moment>,
     unverified: UnverifiedAddresses,
     explore_at: Moment,
-    explore_wait: Duration,
+    explore_backoff: Backoff,
     redraw_at: Moment,
     bootstrapped_at: Option<Moment>,
     turnover: Turnover,
@@ -111,7 +112,8 @@ impl Neighbourhood {
             seeds,
             introduced: Vec::new(),
             remembered: remembered.into_iter().filter(|at| *at != own.address).collect(),
-            explore_wait: TIMES.first_explore,
+            // The wait of `first_explore` comes before the first round.
+            explore_backoff: Backoff::new(TIMES.first_explore * 2, pace.explore),
             redraw_at: now + pace.redraw,
             pace,
             active,
@@ -376,7 +378,7 @@ impl Neighbourhood {
 
     /// Restarts discovery at the fast pace of a new node, no later than `at`.
     fn explore_anew(&mut self, at: Moment) {
-        self.explore_wait = TIMES.first_explore;
+        self.explore_backoff.reset();
         self.explore_at = self.explore_at.min(at);
     }
 
@@ -425,8 +427,8 @@ impl Neighbourhood {
         if now < self.explore_at {
             return Vec::new();
         }
-        self.explore_wait = (self.explore_wait * 2).min(self.pace.explore);
-        self.explore_at = now + self.explore_wait.mul_f64(rng.random_range(0.8..1.2));
+        let wait = self.explore_backoff.next_pause();
+        self.explore_at = now + wait.mul_f64(rng.random_range(0.8..1.2));
         let ask = self.peers_to_explore(now, rng);
         for address in &ask {
             self.asking.insert(*address, now);

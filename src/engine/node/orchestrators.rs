@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::backoff::Backoff;
 use tradewind_model::moment::Moment;
 
 use super::super::times::TIMES;
@@ -210,7 +211,7 @@ impl OrchestratorHealth {
     /// Whether the orchestrator has answered without interruption for long enough. The required
     /// time doubles with each of the first five failures.
     fn is_steady(&self, now: Moment) -> bool {
-        let required = TIMES.steady * (1 << self.failures.min(5));
+        let required = Backoff::new(TIMES.steady, TIMES.steady * 32).pause(self.failures);
         self.steady_since.is_some_and(|since| now.since(since) >= required)
     }
 

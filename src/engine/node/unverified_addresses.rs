@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
@@ -71,8 +72,8 @@ impl UnverifiedAddresses {
 
         make_room(&mut self.addresses, address, |held| held.not_before);
         let known = self.addresses.get(&address).map_or(0, |held| held.asked);
-        let wait = TIMES.ask_unverified.0 * 2u32.pow(known.min(16));
-        let not_before = now + wait.min(TIMES.ask_unverified.1);
+        let (first, longest) = TIMES.ask_unverified;
+        let not_before = now + Backoff::new(first, longest).pause(known);
         let asked = known.saturating_add(1);
         self.addresses.insert(address, Unverified { asked, last: now, not_before });
         true

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use tradewind_model::backoff::Backoff;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 
@@ -259,8 +260,7 @@ impl RelayHealth {
     }
 
     fn backoff(&self, longest: Duration) -> Duration {
-        let factor = 2_u32.saturating_pow(self.failures.saturating_sub(1));
-        MIN_BACKOFF.saturating_mul(factor).min(longest)
+        Backoff::new(MIN_BACKOFF, longest).pause(self.failures.saturating_sub(1))
     }
 }
 

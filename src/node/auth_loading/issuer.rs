@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::backoff::Backoff;
 use tradewind_model::login::AuthFault;
 use tradewind_proxy::jwt::key_set::{KeySet, KeySetError};
 use tradewind_proxy::routes::source::Publisher;
@@ -40,7 +41,7 @@ pub(super) async fn follow<F: Future<Output = Result<KeySetResponse, FetchError>
 ) {
     let mut keys = stored.read().await.and_then(|body| KeySet::read(&body).ok()).map(Arc::new);
     let mut response = first_response(fetch(), keys.clone(), &publisher).await;
-    let mut retry = FIRST_RETRY;
+    let mut failures = 0;
 
     loop {
         // Publish the outcome of the last fetch, and choose the pause before the next one.
@@ -57,7 +58,7 @@ pub(super) async fn follow<F: Future<Output = Result<KeySetResponse, FetchError>
                 let _ = storing.await;
                 outcome.publish(&url, &publisher);
 
-                retry = FIRST_RETRY;
+                failures = 0;
                 let lifetime = fetched.lifetime.unwrap_or(DEFAULT_REFRESH);
                 if keys.is_some() { lifetime.clamp(MIN_REFRESH, MAX_REFRESH) } else { MAX_RETRY }
             }
@@ -70,8 +71,8 @@ pub(super) async fn follow<F: Future<Output = Result<KeySetResponse, FetchError>
                 LoadOutcome { content: keys.clone(), fault: Some((fault, why)) }
                     .publish(&url, &publisher);
 
-                let pause = retry;
-                retry = (retry * 2).min(longest);
+                let pause = Backoff::new(FIRST_RETRY, longest).pause(failures);
+                failures = failures.saturating_add(1);
                 pause
             }
         };

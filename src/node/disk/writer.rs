@@ -16,6 +16,7 @@ use redb::{Database, Durability, WriteTransaction};
 use tradewind_control::wire::ledger_proto::{encode_override, encode_record};
 use tradewind_engine::config::StoredState;
 use tradewind_engine::port::Ticket;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::delta::Changes;
 use tradewind_model::ledger::overrides::{Override, OverrideSet};
@@ -44,7 +45,7 @@ pub(super) struct DiskWriter {
     fallbacks: BTreeMap<RuleId, Option<(Version, Bytes)>>,
     last_error: LastError,
     retry_at: Instant,
-    retry_wait: Duration,
+    backoff: Backoff,
     /// Whether another process owns the directory because of a hot restart.
     lent: bool,
 }
@@ -68,7 +69,7 @@ impl DiskWriter {
             fallbacks: BTreeMap::new(),
             last_error,
             retry_at: Instant::now(),
-            retry_wait: FIRST_RETRY,
+            backoff: Backoff::new(FIRST_RETRY, LONGEST_RETRY),
             lent: false,
         }
     }
@@ -140,8 +141,7 @@ impl DiskWriter {
 
         self.last_error.store(Some(Arc::new(why)));
         self.store = None;
-        self.retry_at = Instant::now() + self.retry_wait;
-        self.retry_wait = (self.retry_wait * 2).min(LONGEST_RETRY);
+        self.retry_at = Instant::now() + self.backoff.next_pause();
     }
 
     /// How long to wait for a request before the next attempt.
@@ -170,7 +170,7 @@ impl DiskWriter {
                 if self.last_error.swap(None).is_some() {
                     tracing::info!("node state is being saved again after earlier failures");
                 }
-                self.retry_wait = FIRST_RETRY;
+                self.backoff.reset();
                 true
             }
             Err(why) => {

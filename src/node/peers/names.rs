@@ -17,14 +17,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tradewind_engine::port::Input;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::PeerAddr;
 use tradewind_platform::dns;
 
 use crate::message::DriverMessage;
 use crate::net::address_policy::PeerPolicy;
 
-/// The base of the backoff for failed lookups. It doubles before each retry, up to `LONGEST_WAIT`.
-const FIRST_WAIT: Duration = Duration::from_millis(250);
+/// The wait after the first failed lookup. It doubles with each failure, up to `LONGEST_WAIT`.
+const FIRST_WAIT: Duration = Duration::from_millis(500);
 const LONGEST_WAIT: Duration = Duration::from_secs(10);
 /// The interval between lookups of a resolved name, whose addresses may change.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -167,7 +168,7 @@ async fn keep_resolving<F: Future<Output = Lookup>>(
     look_up: impl Fn(String) -> F,
     results: mpsc::Sender<(String, Result<Vec<PeerAddr>, String>)>,
 ) {
-    let mut wait = FIRST_WAIT;
+    let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
     let mut is_known = false;
 
     loop {
@@ -181,7 +182,7 @@ async fn keep_resolving<F: Future<Output = Lookup>>(
             return;
         }
 
-        wait = if is_known { REFRESH_INTERVAL } else { (wait * 2).min(LONGEST_WAIT) };
+        let wait = if is_known { REFRESH_INTERVAL } else { backoff.next_pause() };
         let jittered = wait.mul_f64(rand::random_range(0.8..1.2));
         tokio::time::sleep(jittered).await;
     }

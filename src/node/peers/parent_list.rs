@@ -10,6 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use rand::seq::IndexedRandom;
 use tokio::sync::watch;
+use tradewind_model::backoff::Backoff;
 
 use super::client::PeerClient;
 use crate::net::address_policy::PeerPolicy;
@@ -28,16 +29,15 @@ pub(crate) async fn run(
     policy: Arc<PeerPolicy>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let mut interval = MIN_INTERVAL;
+    let mut backoff = Backoff::new(MIN_INTERVAL, MAX_INTERVAL);
     while parents.list().is_none() {
         tokio::select! {
-            () = tokio::time::sleep(interval) => {}
+            () = tokio::time::sleep(backoff.next_pause()) => {}
             _ = ended.wait_for(|ended| *ended) => return,
         }
 
         let view = view.load_full();
         let neighbour = view.neighbours.choose(&mut rand::rng()).map(|peer| peer.card.address);
-        interval = (interval * 2).min(MAX_INTERVAL);
 
         // Errors are ignored, because the next round asks again.
         if view.orchestrator.is_none()

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
@@ -113,8 +114,8 @@ struct PriorSchedule {
 struct TargetBatch {
     targets: Unmeasured,
     due_at: Moment,
-    /// The wait that ends at `due_at`. It doubles after each request.
-    wait: Duration,
+    /// The waits between the requests.
+    backoff: Backoff,
 }
 
 impl PriorSchedule {
@@ -126,7 +127,8 @@ impl PriorSchedule {
             targets.exclude(self.batches.iter().map(|batch| &batch.targets));
         }
 
-        self.batches.push(TargetBatch { targets, due_at: now, wait: INITIAL_DELAY / 2 });
+        let backoff = Backoff::new(INITIAL_DELAY, MAX_INTERVAL);
+        self.batches.push(TargetBatch { targets, due_at: now, backoff });
     }
 
     /// Returns the targets that are due now, and schedules their next request.
@@ -134,8 +136,7 @@ impl PriorSchedule {
         let mut due = Vec::new();
         for batch in self.batches.iter_mut().filter(|batch| batch.due_at <= now) {
             due.extend(batch.targets.remaining(now));
-            batch.wait = (batch.wait * 2).min(MAX_INTERVAL);
-            batch.due_at = now + batch.wait;
+            batch.due_at = now + batch.backoff.next_pause();
         }
 
         self.batches.retain(|batch| !batch.targets.is_empty());

@@ -13,6 +13,7 @@ use rand::seq::SliceRandom;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::follow::RelayNode;
 use tradewind_platform::ticks;
@@ -40,6 +41,7 @@ pub(crate) async fn run(
     mut ended: watch::Receiver<bool>,
 ) {
     let mut asked = Instant::now();
+    let mut backoff = Backoff::new(MIN_INTERVAL, MAX_INTERVAL);
     let mut interval = Duration::ZERO;
 
     loop {
@@ -71,7 +73,7 @@ pub(crate) async fn run(
         }
 
         asked = Instant::now();
-        interval = (interval * 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        interval = backoff.next_pause();
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use instant_acme::Error;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ledger::certificate::{
     CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
 };
@@ -307,15 +308,13 @@ fn jittered_renewal(name: &str, certificate: &FleetCertificate) -> WallTime {
 fn backoff(retry: AcmeRetry, failures: u32, left: Option<Duration>, pace: AcmePace) -> Duration {
     let before = failures.saturating_sub(1);
     match retry {
-        AcmeRetry::Soon => {
-            (pace.look * 2_u32.saturating_pow(before.min(8))).min(MAX_REHEARSAL_INTERVAL)
-        }
+        AcmeRetry::Soon => Backoff::new(pace.look, MAX_REHEARSAL_INTERVAL).pause(before),
         // Wait at least the usual backoff. A short `Retry-After` would otherwise make thousands of
         // names retry every minute.
         AcmeRetry::After(wait) => wait.max(backoff(AcmeRetry::Later, failures, left, pace)),
         AcmeRetry::Later => {
             let most = left.map_or(DAY, |left| (left / 8).clamp(pace.retry, DAY));
-            (pace.retry * 5_u32.saturating_pow(before.min(8))).min(most)
+            Backoff::new(pace.retry, most).with_factor(5).pause(before)
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_engine::fleet::followers::Follower;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
@@ -289,10 +290,10 @@ impl CertificateReconciler {
 /// Returns the delay before an account update or a revocation is retried. It starts at 5 s and
 /// doubles with each failure.
 pub(super) fn retry_delay(failed: &AcmeFailure, failures: u32, pace: AcmePace) -> Duration {
-    let doubled = pace.retry / 12 * 2_u32.pow(failures.saturating_sub(1).min(16));
+    let backoff = Backoff::new(pace.retry / 12, MAX_RETRY_DELAY);
     match failed.retry {
         AcmeRetry::After(wait) => wait.max(pace.retry),
-        AcmeRetry::Soon | AcmeRetry::Later => doubled.min(MAX_RETRY_DELAY),
+        AcmeRetry::Soon | AcmeRetry::Later => backoff.pause(failures.saturating_sub(1)),
     }
 }
 

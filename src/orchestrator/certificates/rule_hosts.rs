@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::rule::HostPattern;
@@ -23,6 +24,8 @@ use crate::indexes::ledger_index::LedgerIndex;
 /// How many hosts are checked and added at one time.
 const MAX_NEW_HOSTS: usize = 32;
 const DAY: Duration = Duration::from_hours(24);
+/// The longest pause for a skipped host as a multiple of the first, which makes 8.5 hours.
+const MAX_PAUSE_FACTOR: u32 = 1_024;
 
 /// With `--acme-rules`, keeps the managed names in step with the hosts of rules until the
 /// orchestrator stops.
@@ -167,7 +170,8 @@ fn skip(reconciler: &CertificateReconciler, host: &str, why: &str) {
     }
 
     let failures = before.map_or(0, |before| before.failures);
-    let pause = (reconciler.authority.settings.pace.look * 2_u32.pow(failures.min(10))).min(DAY);
+    let first = reconciler.authority.settings.pace.look;
+    let pause = Backoff::new(first, first * MAX_PAUSE_FACTOR).pause(failures);
     let retry = WallTime(reconciler.records.clock.wall().0 + millis(pause));
     let entry = SkippedHost { why: why.to_owned(), failures: failures + 1, retry };
     skipped.insert(host.to_owned(), entry);

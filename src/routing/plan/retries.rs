@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::StatusCode;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Retry, RetryOn};
 
@@ -297,7 +298,6 @@ impl<'r> Retries<'r> {
     /// retry. It is random, so that requests which failed together do not return together.
     pub(super) fn backoff(&self, random: f64) -> Duration {
         let doublings = self.rule.retry.attempts.saturating_sub(self.left + 1);
-        let longest = FIRST_BACKOFF.saturating_mul(1 << doublings.min(8)).min(MAX_BACKOFF);
-        longest.mul_f64(random)
+        Backoff::new(FIRST_BACKOFF, MAX_BACKOFF).pause(doublings).mul_f64(random)
     }
 }

@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use tradewind_import::choices::Choices;
 use tradewind_import::translation::Import;
+use tradewind_model::backoff::Backoff;
 use tradewind_model::protocol::sync_source::SourceKind;
 use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
 
@@ -79,12 +80,12 @@ impl Docker {
     /// Keeps the rules in sync with the containers. Returns only after a permanent failure, such as
     /// another source owning the prefix.
     pub(crate) async fn follow(&mut self, prefix: &mut PrefixWriter, ids: &str) -> CommandFailure {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut logged = String::new();
         let health = prefix.shared().health.clone();
 
         loop {
-            let why = match self.follow_events(prefix, ids, &mut pause).await {
+            let why = match self.follow_events(prefix, ids, &mut backoff).await {
                 FollowError::Refused(failure) => return failure,
                 FollowError::Failed(failure) => {
                     health.record_failure(SyncActivity::Updating, &failure);
@@ -106,8 +107,7 @@ impl Docker {
                 logged = why;
             }
 
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 
@@ -115,7 +115,7 @@ impl Docker {
         &mut self,
         prefix: &mut PrefixWriter,
         ids: &str,
-        pause: &mut Duration,
+        backoff: &mut Backoff,
     ) -> FollowError {
         // Subscribing before the containers are listed ensures that no change is missed.
         let mut events = match self.events().await {
@@ -134,7 +134,7 @@ impl Docker {
             let mut next_comparison = RESYNC_INTERVAL;
             match prefix.keep(&import).await {
                 Ok(()) => {
-                    *pause = FIRST_PAUSE;
+                    backoff.reset();
                     logged.clear();
                     self.has_started = true;
                     prefix.shared().health.record_success(SyncActivity::Updating);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http::StatusCode;
+use tradewind_model::backoff::Backoff;
 
 use crate::sync::api::ApiRequestError;
 
@@ -10,26 +11,27 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(16);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(120);
 
-/// An exponential backoff, which holds the previous pause. Callers reset it after a successful
-/// request.
-#[derive(Default)]
-pub(super) struct Backoff(Duration);
+/// The pauses between refused requests. Callers reset it after a successful request.
+pub(super) struct ApiBackoff(Backoff);
 
-impl Backoff {
+impl Default for ApiBackoff {
+    fn default() -> ApiBackoff {
+        ApiBackoff(Backoff::new(FIRST_PAUSE, MAX_PAUSE))
+    }
+}
+
+impl ApiBackoff {
     /// Returns the pause before the next attempt. The pause doubles while the server is overloaded
     /// or forbids the request. It stays short after other failures, so that pod addresses are
     /// updated as soon as the server is back.
     pub(super) fn after(&mut self, refused: &ApiRequestError) -> Duration {
-        self.0 = match refused.status {
-            Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::FORBIDDEN) => {
-                (self.0 * 2).clamp(FIRST_PAUSE, MAX_PAUSE)
-            }
-            _ => FIRST_PAUSE,
-        };
+        if !matches!(refused.status, Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::FORBIDDEN)) {
+            self.0.reset();
+        }
 
         let asked = refused.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
         // Jitter keeps the watches of all kinds and replicas from retrying at the same moment.
-        self.0.max(asked).mul_f64(rand::random_range(1.0..1.25))
+        self.0.next_pause().max(asked).mul_f64(rand::random_range(1.0..1.25))
     }
 }
 
@@ -42,7 +44,7 @@ mod tests {
         let lost = ApiRequestError::lost("");
         let busy = ApiRequestError { status: Some(StatusCode::TOO_MANY_REQUESTS), ..lost.clone() };
         let asking = ApiRequestError { retry_after: Some(Duration::from_secs(40)), ..busy.clone() };
-        let mut backoff = Backoff::default();
+        let mut backoff = ApiBackoff::default();
         for (refused, seconds) in [
             (&busy, 1),
             (&busy, 2),

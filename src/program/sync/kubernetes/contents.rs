@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::{AnyObject, Key};
 
-use super::backoff::Backoff;
+use super::backoff::ApiBackoff;
 use super::resources::object_path;
 use super::watch::ObjectChange;
 use crate::sync::api::{Api, ApiRequestError};
@@ -27,7 +27,7 @@ pub(super) struct ContentFetcher {
     read_at: BTreeMap<Key, Option<String>>,
     /// Why an object was not read, and when the next attempt is due.
     failure: Option<(ApiRequestError, Instant)>,
-    backoff: Backoff,
+    backoff: ApiBackoff,
 }
 
 impl ContentFetcher {
@@ -79,7 +79,7 @@ impl ContentFetcher {
 
         // Reset the backoff, or schedule the next attempt.
         if failure.is_none() {
-            self.backoff = Backoff::default();
+            self.backoff = ApiBackoff::default();
         }
         self.failure = failure.map(|it| (it.clone(), Instant::now() + self.backoff.after(&it)));
         changes

@@ -12,7 +12,7 @@ use tradewind_import::kubernetes::api::object::Object;
 use tradewind_import::missing::Note;
 use tradewind_model::moment::WallTime;
 
-use super::backoff::Backoff;
+use super::backoff::ApiBackoff;
 use super::resources::version_path;
 use super::warnings::{Warnings, cause};
 use crate::console::output::time;
@@ -86,7 +86,7 @@ fn event(object: &Object, note: &Note, now: WallTime) -> ((String, String), Valu
 pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
     let mut sent = BTreeSet::new();
     let mut has_logged = false;
-    let mut backoff = Backoff::default();
+    let mut backoff = ApiBackoff::default();
 
     while newest.changed().await.is_ok() {
         let mut events = newest.borrow_and_update().clone();
@@ -105,7 +105,7 @@ pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
                     tracing::warn!(why = refused.why, "failed to create a Kubernetes Event");
                     has_logged = true;
                 }
-                _ => backoff = Backoff::default(),
+                _ => backoff = ApiBackoff::default(),
             }
             sent.insert(name);
         }

@@ -12,7 +12,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 use super::access;
-use super::backoff::Backoff;
+use super::backoff::ApiBackoff;
 use super::patch::Patch;
 use crate::sync::api::{Api, ApiRequestError};
 use crate::sync::health::{SyncActivity, SyncHealth};
@@ -49,7 +49,7 @@ impl StatusWriter {
     /// Sends the newest patches whenever there are some, until the sender is dropped.
     pub(super) async fn run(mut self, mut newest: Receiver<Vec<Patch>>) {
         let mut logged = String::new();
-        let mut backoff = Backoff::default();
+        let mut backoff = ApiBackoff::default();
 
         while newest.changed().await.is_ok() {
             let patches = newest.borrow_and_update().clone();
@@ -75,7 +75,7 @@ impl StatusWriter {
                 tokio::time::sleep(backoff.after(&refused)).await;
                 newest.mark_changed();
             } else {
-                backoff = Backoff::default();
+                backoff = ApiBackoff::default();
             }
         }
     }

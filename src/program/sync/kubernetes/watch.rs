@@ -15,7 +15,7 @@ use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::{AnyObject, Key, ObjectList};
 
 use super::access;
-use super::backoff::Backoff;
+use super::backoff::ApiBackoff;
 use super::resources::{Need, SECRETS, WatchedKind, is_fetched, plural};
 use crate::sync::api::{Api, ApiRequestError, ErrorBody, Lines};
 use crate::sync::docker::encoded;
@@ -100,7 +100,7 @@ pub(super) async fn watch(
     let mut watcher =
         KindWatcher { api, resource, changes, health, path: String::new(), version: None };
 
-    let mut backoff = Backoff::default();
+    let mut backoff = ApiBackoff::default();
     let mut logged = String::new();
     let mut was_forbidden = false;
     while !watcher.changes.is_closed() {
@@ -116,7 +116,7 @@ pub(super) async fn watch(
         }
 
         let Err(refused) = followed else {
-            backoff = Backoff::default();
+            backoff = ApiBackoff::default();
             continue;
         };
 

@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
+use tradewind_model::backoff::Backoff;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::AttemptFault;
 use tradewind_model::rule::Outlier;
@@ -227,14 +228,11 @@ impl Ejection {
             let backoff = backoff.min((MAX_DOUBLED_IF_PAID + 1) * UNITS_PER_DOUBLING);
             ((backoff / UNITS_PER_DOUBLING).saturating_sub(1), backoff + 1)
         } else {
-            (
-                (backoff / UNITS_PER_DOUBLING).min(MAX_DOUBLED),
-                backoff.saturating_add(UNITS_PER_DOUBLING),
-            )
+            (backoff / UNITS_PER_DOUBLING, backoff.saturating_add(UNITS_PER_DOUBLING))
         };
         self.backoff.store(next, Relaxed);
 
-        Duration::from_secs_f64(f64::from(1u32 << doubled) * (0.75 + unit / 2.0))
+        PAUSES.pause(doubled).mul_f64(0.75 + unit / 2.0)
     }
 
     /// Whether a target that is on trial or unknown may receive a request. It gets one request at a
@@ -287,10 +285,10 @@ const NEEDS_SUCCESS: u64 = 1;
 /// The backoff units that double the pause. An ejection adds this many, but a failed trial that the
 /// exploration budget paid for adds only one.
 const UNITS_PER_DOUBLING: u32 = 8;
-/// How often the pause of an ejection is doubled at most.
-const MAX_DOUBLED: u32 = 5;
-/// Replaces `MAX_DOUBLED` after a trial that the exploration budget paid for. The budget already
-/// keeps such trials rare.
+/// The pauses of consecutive ejections, before jitter.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(32));
+/// How often the pause is doubled at most after a trial that the exploration budget paid for. The
+/// budget already keeps such trials rare.
 const MAX_DOUBLED_IF_PAID: u32 = 2;
 /// How long after the last pause the backoff is reset.
 const BACKOFF_TTL: Duration = Duration::from_secs(30);

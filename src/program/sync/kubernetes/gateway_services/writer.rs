@@ -11,7 +11,7 @@ use tradewind_import::kubernetes::api::object::ObjectList;
 use super::plan::{Removal, ServiceChange, ServicePlan};
 use crate::sync::api::{Api, ApiRequestError};
 use crate::sync::docker::encoded;
-use crate::sync::kubernetes::backoff::Backoff;
+use crate::sync::kubernetes::backoff::ApiBackoff;
 use crate::sync::kubernetes::resources::version_path;
 use crate::sync::kubernetes::watch::ObjectChange;
 
@@ -35,7 +35,7 @@ pub(crate) async fn run(
     failures: watch::Sender<ServiceFailures>,
     wake: mpsc::Sender<ObjectChange>,
 ) {
-    let mut backoff = Backoff::default();
+    let mut backoff = ApiBackoff::default();
     let mut logged = String::new();
     let mut failed_plan = None;
     while plans.changed().await.is_ok() {
@@ -60,7 +60,7 @@ pub(crate) async fn run(
         }
 
         let Err(refused) = written else {
-            backoff = Backoff::default();
+            backoff = ApiBackoff::default();
             continue;
         };
         if is_reported && refused.why != logged {
