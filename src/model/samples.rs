@@ -1,9 +1,9 @@
-//! Sample values for the tests of all crates.
+//! Sample values for the tests of all crates, and for the benchmarks.
 //!
 //! The module is always compiled, because a Cargo feature for tests would compile every crate a
 //! second time.
 
-#![allow(clippy::unwrap_used, reason = "only tests call these")]
+#![allow(clippy::unwrap_used, reason = "only tests and benchmarks call these")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

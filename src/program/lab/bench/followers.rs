@@ -18,12 +18,11 @@ use tradewind_control::wire::stream::follow_proto::{
 };
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::ledger::Ledger;
-use tradewind_model::ledger::head::{Position, SignedHead};
+use tradewind_model::ledger::head::SignedHead;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
-use tradewind_model::protocol::follow::{FeedState, Hello, Path, Report};
-use tradewind_model::protocol::purge::PurgePositions;
+use tradewind_model::protocol::follow::{Hello, Report};
 use tradewind_model::protocol::report_details::{MAX_LINKS, NeighbourLink, NodeLinks, TargetLink};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::RuleOutcomes;
@@ -31,6 +30,7 @@ use tradewind_model::reports::summary::{NodeDetails, RuleSummary, TrafficSummary
 use tradewind_model::reports::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
+use tradewind_model::samples;
 use tradewind_node::net::connect::Connector;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
@@ -252,7 +252,13 @@ impl SimulatedNode {
             if has_changed {
                 self.sender.send((head.head.revision.0, Instant::now()))?;
             }
-            let report = Report { links: due_links, ..report(head.head.position()) };
+            let position = Some(head.head.position());
+            let report = Report {
+                accepted: position,
+                active: position,
+                links: due_links,
+                ..samples::report(0)
+            };
             stream.send_message(&FromNode::Report(Box::new(report))).await?;
         }
     }
@@ -348,29 +354,6 @@ fn summary(
 
 pub(super) fn region_name(number: usize) -> String {
     format!("r{number}")
-}
-
-/// The report of a node at which `position` is active.
-fn report(position: Position) -> Report {
-    Report {
-        accepted: Some(position),
-        active: Some(position),
-        path: Path::Stream,
-        rejected: Vec::new(),
-        feed: FeedState::Live,
-        overrides: 0,
-        draining: false,
-        requests: 0,
-        alarm: String::new(),
-        neighbours: None,
-        purges: PurgePositions::default(),
-        indirect_reports: Vec::new(),
-        keeps_drain: None,
-        ahead_of_beacon_ms: None,
-        links: None,
-        balancer: None,
-        ports: Vec::new(),
-    }
 }
 
 fn hello(number: usize) -> Hello {
