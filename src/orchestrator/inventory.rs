@@ -53,7 +53,7 @@ pub(super) fn write_metrics(shared: &OrchestratorContext, text: &mut String) {
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
     let sources = sources.iter().take(MAX_SERIES).map(|status| {
-        let labels = format!("prefix={:?},kind={:?}", status.prefix, status.source.kind.as_str());
+        let labels = [("prefix", status.prefix.as_str()), ("kind", status.source.kind.as_str())];
         (labels, u8::from(status.state == SourceState::Live))
     });
     let help = "1 if a sync process is keeping the rules with this prefix up to date.";
@@ -63,7 +63,7 @@ pub(super) fn write_metrics(shared: &OrchestratorContext, text: &mut String) {
     let states = CertificateState::ALL.into_iter().filter(|it| *it != CertificateState::Uncovered);
     let counts = states.map(|state| {
         let count = ordered.iter().filter(|status| status.state == state).count();
-        (format!("state={:?}", state.as_str()), count)
+        ([("state", state.as_str())], count)
     });
     let help = "Number of names with ACME-managed certificates, by state.";
     samples("tradewind_acme_certificates", "gauge", help, counts, text);
@@ -85,13 +85,14 @@ fn write_relay_metrics(shared: &OrchestratorContext, text: &mut String) {
         }
     }
 
-    let counts = counts.into_iter().take(MAX_SERIES).map(|((region, state), count)| {
-        (format!("region={region:?},state={:?}", state.as_str()), count)
-    });
+    let counts = counts
+        .into_iter()
+        .take(MAX_SERIES)
+        .map(|((region, state), count)| ([("region", region), ("state", state.as_str())], count));
     samples("tradewind_relays", "gauge", "Relays by region and state.", counts, text);
 
     let cut_off = cut_off.into_iter().take(MAX_SERIES);
-    let cut_off = cut_off.map(|(region, count)| (format!("region={region:?}"), count));
+    let cut_off = cut_off.map(|(region, count)| ([("region", region)], count));
     let help = "Nodes that cannot reach required targets in a region through any relay.";
     samples("tradewind_relay_cut_off_nodes", "gauge", help, cut_off, text);
 }

@@ -314,17 +314,17 @@ fn scrape(server: &PeerState) -> String {
     readiness::write_metrics(&server.published.load(), &mut text);
 
     // Add the health of targets and the retry budgets of rules.
-    let verdicts = verdicts.into_iter().map(|(target, check, well)| {
-        (format!("target=\"{target}\",check={check:?}"), u8::from(well))
-    });
+    let verdicts = verdicts
+        .into_iter()
+        .map(|(target, check, well)| ([("target", target), ("check", check)], u8::from(well)));
     let help = "Whether the target is passing its health check (1) or not (0).";
     samples("tradewind_target_healthy", "gauge", help, verdicts, &mut text);
 
-    let ejected = ejected.into_iter().map(|target| (format!("target=\"{target}\""), 1));
+    let ejected = ejected.into_iter().map(|target| ([("target", target.to_string())], 1));
     let help = "1 while the target is ejected or on probation after an ejection.";
     samples("tradewind_target_ejected", "gauge", help, ejected, &mut text);
 
-    let budgets = budgets.into_iter().map(|(rule, left)| (format!("rule=\"{rule}\""), left));
+    let budgets = budgets.iter().map(|(rule, left)| ([("rule", rule.as_str())], left));
     let help = "Remaining fraction of the rule's retry budget.";
     samples("tradewind_retry_budget_remaining_ratio", "gauge", help, budgets, &mut text);
 
@@ -336,15 +336,16 @@ fn scrape(server: &PeerState) -> String {
 /// Writes how many requests wait for a target, and which targets hold roles.
 fn write_waiting_and_roles(server: &PeerState, text: &mut String) {
     let waiting = server.routes.locked().waiting_requests(MAX_GAUGE_SERIES);
-    let waiting = waiting.into_iter().map(|(rule, count)| (format!("rule=\"{rule}\""), count));
+    let waiting = waiting.iter().map(|(rule, count)| ([("rule", rule.as_str())], count));
     let help = "Requests and connections that are waiting for an available target.";
     samples("tradewind_requests_waiting", "gauge", help, waiting, text);
 
     let targets = server.routes.locked().role_holders(MAX_GAUGE_SERIES);
     let targets = targets.into_iter().map(|(rule, upstream, holds_role)| {
-        let target = &upstream.known.text;
-        let replica = upstream.replica().map(|ip| format!(",replica=\"{ip}\"")).unwrap_or_default();
-        (format!("rule=\"{rule}\",target=\"{target}\"{replica}"), u8::from(holds_role))
+        let mut labels =
+            vec![("rule", rule.to_string()), ("target", upstream.known.text.to_string())];
+        labels.extend(upstream.replica().map(|ip| ("replica", ip.to_string())));
+        (labels, u8::from(holds_role))
     });
     let help =
         "Whether the target holds the role that the rule's health check selects (1) or not (0).";
@@ -353,11 +354,13 @@ fn write_waiting_and_roles(server: &PeerState, text: &mut String) {
 
 /// Writes the metrics for the node's identity, memory, disk, access log and certificates.
 fn write_process(server: &PeerState, text: &mut String) {
-    let node = &server.node;
-    let region = &server.region;
     let commit = release::commit_of(server.release).unwrap_or("");
-    let labels =
-        format!("node=\"{node}\",region={region:?},version=\"{VERSION}\",commit=\"{commit}\"");
+    let labels = [
+        ("node", server.node.as_str()),
+        ("region", &server.region),
+        ("version", VERSION),
+        ("commit", commit),
+    ];
     samples("tradewind_node_info", "gauge", "Node information; always 1.", [(labels, 1)], text);
 
     // Write the single values, skipping those that are unavailable.
@@ -385,8 +388,7 @@ fn write_process(server: &PeerState, text: &mut String) {
 
     // Write when the certificate files and the node's own certificate expire.
     let expiries = server.traffic.certificates.iter().flat_map(|all| all.expiries());
-    let expiries =
-        expiries.map(|(file, expiry)| (format!("file={:?}", file.display().to_string()), expiry));
+    let expiries = expiries.map(|(file, expiry)| ([("file", file.display().to_string())], expiry));
     let help = "Expiry time of the certificate file, in seconds since the Unix epoch.";
     samples("tradewind_certificate_expiry_timestamp_seconds", "gauge", help, expiries, text);
 

@@ -62,7 +62,7 @@ impl PeerBytes {
         let help = "Body bytes exchanged with peers.";
         let counts = KINDS.iter().zip(&*self.0).flat_map(|((_, kind), [received, sent])| {
             [("in", received), ("out", sent)].map(|(direction, count)| {
-                (format!("kind=\"{kind}\",direction=\"{direction}\""), count.load(Relaxed))
+                ([("kind", *kind), ("direction", direction)], count.load(Relaxed))
             })
         });
         metric_text::samples("tradewind_peer_bytes_total", "counter", help, counts, out);

@@ -96,22 +96,23 @@ impl NodeMetrics {
         let deltas = self.deltas.locked();
         let deltas = deltas
             .iter()
-            .map(|((path, result), count)| (format!("path=\"{path}\",result=\"{result}\""), count));
+            .map(|((path, result), count)| ([("path", path), ("result", result)], count));
         samples("tradewind_deltas_total", "counter", "Rule changes received.", deltas, out);
 
         let refused = self.refused.locked();
-        let refused = refused.iter().map(|(reason, count)| (format!("reason=\"{reason}\""), count));
+        let refused = refused.iter().map(|(reason, count)| ([("reason", reason)], count));
         let help = "Rule changes that failed verification.";
         samples("tradewind_verification_failures_total", "counter", help, refused, out);
 
         // Add how long changes take to arrive and to activate.
         let help =
             "Time from writing a rule change to activating it on this node, including clock skew.";
-        let series = [("path=\"stream\"", &self.by_stream), ("path=\"peer\"", &self.by_peer)];
+        let series =
+            [(&[("path", "stream")][..], &self.by_stream), (&[("path", "peer")], &self.by_peer)];
         histogram::write("tradewind_rule_propagation_seconds", help, &series, out);
 
         let help = "Time taken to activate a set of rule changes on this node.";
-        let series = [("", &*activator.duration)];
+        let series = [(&[][..], &*activator.duration)];
         histogram::write("tradewind_apply_duration_seconds", help, &series, out);
 
         self.peer_bytes.write(out);
@@ -120,7 +121,7 @@ impl NodeMetrics {
         // Add the latencies of neighbours and targets.
         let rtts = view.neighbours.iter().filter_map(|neighbour| {
             let node = neighbour.card.node.as_ref()?;
-            Some((format!("peer=\"{node}\""), neighbour.rtt?.as_secs_f64()))
+            Some(([("peer", node.as_str())], neighbour.rtt?.as_secs_f64()))
         });
         samples(
             "tradewind_peer_rtt_seconds",
@@ -131,8 +132,10 @@ impl NodeMetrics {
         );
 
         let latencies = rows.iter().map(|row| {
-            let source = row.source.as_str();
-            (format!("target=\"{}\",source=\"{source}\"", row.target), row.latency_ms / 1e3)
+            (
+                [("target", row.target.as_str()), ("source", row.source.as_str())],
+                row.latency_ms / 1e3,
+            )
         });
         let help = "Estimated response time of the target.";
         samples("tradewind_target_latency_seconds", "gauge", help, latencies, out);
@@ -141,15 +144,15 @@ impl NodeMetrics {
 
 fn write_rules(view: &NodeView, activator: &Activator, now: Moment, out: &mut String) {
     let status = &view.status;
-    let state = |state: &str| format!("state=\"{state}\"");
 
     let (active, elsewhere, rejected) = activator.counts();
     let rules = [("active", active), ("not_here", elsewhere), ("rejected", rejected)];
-    let rules = rules.map(|(of, count)| (state(of), count));
+    let rules = rules.map(|(state, count)| ([("state", state)], count));
     samples("tradewind_rules", "gauge", "Number of rules on this node, by state.", rules, out);
 
-    let revisions = [("kind=\"active\"", status.active), ("kind=\"known\"", status.known)];
-    let revisions = revisions.map(|(kind, at)| (kind, at.map_or(0, |at| at.revision.0)));
+    let revisions = [("active", status.active), ("known", status.known)];
+    let revisions =
+        revisions.map(|(kind, at)| ([("kind", kind)], at.map_or(0, |at| at.revision.0)));
     let help = "Active and latest known revisions of the rule ledger.";
     samples("tradewind_ledger_revision", "gauge", help, revisions, out);
 
@@ -170,7 +173,7 @@ fn write_rules(view: &NodeView, activator: &Activator, now: Moment, out: &mut St
     value("tradewind_lag_seconds", "gauge", help, behind.as_secs_f64(), out);
 
     let feeds = [FeedState::Live, FeedState::Lagging, FeedState::Lost];
-    let feeds = feeds.map(|feed| (state(feed.as_str()), u8::from(status.feed == feed)));
+    let feeds = feeds.map(|feed| ([("state", feed.as_str())], u8::from(status.feed == feed)));
     samples(
         "tradewind_feed_state",
         "gauge",

@@ -12,7 +12,7 @@ const MAX_SERIES: usize = 100;
 /// Writes the gauge with the result of each `ready` rule.
 pub(crate) fn write_metrics(routes: &Routes, text: &mut String) {
     let answers = routes.readiness.answers(routes).take(MAX_SERIES);
-    let series = answers.map(|(id, answer)| (format!("rule=\"{id}\""), u8::from(answer.is_none())));
+    let series = answers.map(|(id, answer)| ([("rule", id.as_str())], u8::from(answer.is_none())));
     samples(
         "tradewind_ready",
         "gauge",

@@ -67,7 +67,7 @@ pub(super) fn text(shared: &OrchestratorContext) -> String {
 
     let help = "Time from a commit until a node reports it as active.";
     let propagation = propagation.locked();
-    histogram::write("tradewind_propagation_seconds", help, &[("", &propagation)], &mut text);
+    histogram::write("tradewind_propagation_seconds", help, &[(&[], &propagation)], &mut text);
     text
 }
 
@@ -89,7 +89,7 @@ fn write_node_states(shared: &OrchestratorContext, head: Position, text: &mut St
     let nodes =
         NodeState::ALL.map(|state| state.as_str()).into_iter().chain(["fed"]).map(|state| {
             let count = states.iter().filter(|one| **one == state).count();
-            (format!("state=\"{state}\""), count)
+            ([("state", state)], count)
         });
     samples("tradewind_nodes", "gauge", "Number of nodes by state.", nodes, text);
     connected
@@ -120,8 +120,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     value("tradewind_store_failing", "gauge", help, is_failing, text);
 
     let members = shared.dependencies.members().into_iter();
-    let members =
-        members.map(|(member, answers)| (format!("member={member:?}"), u8::from(answers)));
+    let members = members.map(|(member, answers)| ([("member", member)], u8::from(answers)));
     let help = "1 if the etcd member is accepting connections.";
     samples("tradewind_etcd_member_up", "gauge", help, members, text);
 
@@ -139,7 +138,7 @@ fn write_surroundings(shared: &OrchestratorContext, text: &mut String) {
     own_expiry(own.map(|(_, expires)| expires), text);
 
     let tokens = shared.cluster.token.ending().into_iter().chain(write_groups(shared, text));
-    let tokens = tokens.map(|(holder, at)| (format!("holder={holder:?}"), at.0 / 1_000));
+    let tokens = tokens.map(|(holder, at)| ([("holder", holder)], at.0 / 1_000));
     let help = "Expiry time of each active token due for renewal, as a Unix timestamp.";
     samples("tradewind_token_expiry_timestamp_seconds", "gauge", help, tokens, text);
 }
@@ -154,7 +153,7 @@ fn write_groups(shared: &OrchestratorContext, text: &mut String) -> Vec<Expiry> 
     let mut ending = Vec::new();
     for group in groups(&followers, &shared.fleet.observe(&followers, head)) {
         for (state, count) in [("running", group.running.len()), ("lost", group.lost.len())] {
-            nodes.push((format!("group=\"{}\",state=\"{state}\"", group.name), count));
+            nodes.push(([("group", group.name.to_string()), ("state", state.to_owned())], count));
         }
 
         let token = group.first_expiring_token().filter(|token| token.is_token_ending(now));

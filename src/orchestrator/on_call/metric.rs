@@ -17,6 +17,9 @@ const MAX_SERIES: usize = 1_000;
 const MAX_URGENT_SERIES: usize = 10_000;
 const MAX_LABEL_CHARACTERS: usize = 256;
 
+/// The names and values of the labels of one series.
+type Labels = [(&'static str, String); 6];
+
 /// Writes the metrics of the open entries. The flag beside each entry is whether it is silenced.
 pub(super) fn write(open: &[(&JournalEntry, bool)], now: u64, text: &mut String) {
     let (parts, wholes): (Vec<_>, Vec<_>) =
@@ -36,12 +39,12 @@ pub(super) fn write(open: &[(&JournalEntry, bool)], now: u64, text: &mut String)
             .iter()
             .map(|(entry, _)| *entry)
             .filter(|it| it.alert_severity() == Some(severity));
-        (format!("severity={}", quoted(severity)), grouped(entries).len())
+        ([("severity", severity)], grouped(entries).len())
     });
     samples("tradewind_problems", "gauge", "Open problems.", counts, text);
 }
 
-fn series(open: &[(&JournalEntry, bool)], now: u64) -> BTreeMap<String, u64> {
+fn series(open: &[(&JournalEntry, bool)], now: u64) -> BTreeMap<Labels, u64> {
     let mut all = Vec::new();
     for (entry, is_silenced) in open {
         let Some(severity) = entry.alert_severity() else { continue };
@@ -63,16 +66,18 @@ fn series(open: &[(&JournalEntry, bool)], now: u64) -> BTreeMap<String, u64> {
     labelled.collect()
 }
 
-fn labels(entry: &JournalEntry, rule: &str, severity: &str, is_silenced: bool) -> String {
-    let [kind, subject, rule] = [entry.kind(), entry.subject(), rule].map(quoted);
+fn labels(entry: &JournalEntry, rule: &str, severity: &str, is_silenced: bool) -> Labels {
     let can_page = severity == Severity::Error.as_str() || entry.has_deadline;
     let urgency = if entry.was_urgent() && can_page { Urgency::High } else { Urgency::Low };
 
-    let state = format!(
-        "severity=\"{severity}\",silenced=\"{is_silenced}\",urgency=\"{}\"",
-        urgency.as_str()
-    );
-    format!("kind={kind},subject={subject},rule={rule},{state}")
+    [
+        ("kind", label_value(entry.kind())),
+        ("subject", label_value(entry.subject())),
+        ("rule", label_value(rule)),
+        ("severity", severity.to_owned()),
+        ("silenced", is_silenced.to_string()),
+        ("urgency", urgency.as_str().to_owned()),
+    ]
 }
 
 /// The values of the label `rule`.
@@ -87,8 +92,7 @@ fn rules_of(entry: &JournalEntry) -> Vec<&str> {
     }
 }
 
-fn quoted(value: &str) -> String {
-    let value: String =
-        value.chars().filter(|it| !it.is_control()).take(MAX_LABEL_CHARACTERS).collect();
-    format!("\"{}\"", value.replace('\\', r"\\").replace('"', "\\\""))
+/// Shortens a text and removes its control characters, because alerts show it to people.
+fn label_value(text: &str) -> String {
+    text.chars().filter(|it| !it.is_control()).take(MAX_LABEL_CHARACTERS).collect()
 }

@@ -129,7 +129,7 @@ impl Cuts {
     }
 
     pub(super) fn write(&self, out: &mut String) {
-        let samples = Cut::ALL.map(|cut| (format!("reason=\"{}\"", cut.as_str()), self.count(cut)));
+        let samples = Cut::ALL.map(|cut| ([("reason", cut.as_str())], self.count(cut)));
         let help = "Connections and transfers terminated by the node, by reason.";
         metric_text::samples("tradewind_terminations_total", "counter", help, samples, out);
     }

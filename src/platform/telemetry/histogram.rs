@@ -1,11 +1,10 @@
 //! Lock-free duration histograms for Prometheus, with one writing thread and any number of readers.
 
-use std::fmt::Write;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::telemetry::metric_text::declare;
+use crate::telemetry::metric_text::{Label, declare, histogram_series};
 
 /// A counter that only one thread at a time may write, and that any thread may read.
 #[derive(Debug, Default)]
@@ -73,27 +72,20 @@ impl<const N: usize> Histogram<N> {
     }
 }
 
-/// Writes a metric with one or several series; each has a label such as `path="peer"`.
+/// Writes a metric with one or several series; each has labels such as `[("path", "peer")]`.
 pub fn write<const N: usize>(
     name: &str,
     help: &str,
-    series: &[(&str, &Histogram<N>)],
+    series: &[(&[Label<'_>], &Histogram<N>)],
     out: &mut String,
 ) {
     declare(name, "histogram", help, out);
-    for (label, histogram) in series {
-        let comma = if label.is_empty() { "" } else { "," };
-        let mut total = 0;
-        for (bound, count) in histogram.bounds.iter().zip(&histogram.within) {
-            total += count.get();
-            let _ = writeln!(out, "{name}_bucket{{{label}{comma}le=\"{bound}\"}} {total}");
-        }
-
-        total += histogram.beyond.get();
-        let sum = Duration::from_micros(histogram.sum_micros.get()).as_secs_f64();
-        let _ = writeln!(out, "{name}_bucket{{{label}{comma}le=\"+Inf\"}} {total}");
-        let braced = if label.is_empty() { String::new() } else { format!("{{{label}}}") };
-        let _ = writeln!(out, "{name}_sum{braced} {sum}\n{name}_count{braced} {total}");
+    for (labels, histogram) in series {
+        let within = histogram.bounds.iter().zip(&histogram.within);
+        let within = within.map(|(bound, count)| (Some(*bound), count.get()));
+        let buckets = within.chain([(None, histogram.beyond.get())]);
+        let sum = Duration::from_micros(histogram.sum_micros.get());
+        histogram_series(name, labels, buckets, sum, out);
     }
 }
 
@@ -110,7 +102,7 @@ mod tests {
             slow.observe(Duration::from_millis(millis));
         }
         let mut text = String::new();
-        write("a", "Help.", &[("way=\"1\"", &quick), ("way=\"2\"", &slow)], &mut text);
+        write("a", "Help.", &[(&[("way", "1")], &quick), (&[("way", "2")], &slow)], &mut text);
         let expected = "# HELP a Help.\n# TYPE a histogram\n\
             a_bucket{way=\"1\",le=\"0.1\"} 1\na_bucket{way=\"1\",le=\"1\"} 1\n\
             a_bucket{way=\"1\",le=\"+Inf\"} 1\na_sum{way=\"1\"} 0.1\na_count{way=\"1\"} 1\n\

@@ -117,7 +117,7 @@ impl NodeRefusals {
         let counts = self.since_start.iter().map(|(RefusalReason { cause, by }, count)| {
             let unnamed = if cause.needs_rule() { "_other" } else { "_none" };
             let rule = by.as_ref().map_or(unnamed, RuleId::as_str);
-            (format!("rule=\"{rule}\",cause=\"{}\"", cause.as_str()), count)
+            ([("rule", rule), ("cause", cause.as_str())], count)
         });
         let help = "Requests refused by the node, by rule or site.";
         metric_text::samples("tradewind_refused_requests_total", "counter", help, counts, out);

@@ -346,10 +346,10 @@ impl RequestMetrics {
 
         let help =
             "Time from receiving the request headers to sending the last byte of the response.";
-        histogram::write("tradewind_request_duration_seconds", help, &[("", &duration)], out);
+        histogram::write("tradewind_request_duration_seconds", help, &[(&[], &duration)], out);
         let help = "Time until the response headers are sent, excluding time spent waiting for the \
             target.";
-        histogram::write("tradewind_proxy_overhead_seconds", help, &[("", &overhead)], out);
+        histogram::write("tradewind_proxy_overhead_seconds", help, &[(&[], &overhead)], out);
 
         self.write_totals(out);
     }
@@ -433,7 +433,7 @@ fn write_target_connections(sum: &ThreadMetrics, out: &mut String) {
 }
 
 fn write_sticky(counts: &[SingleWriterCounter; 3], out: &mut String) {
-    let labels = StickyResult::ALL.iter().map(|result| format!("result=\"{}\"", result.as_str()));
+    let labels = StickyResult::ALL.iter().map(|result| [("result", result.as_str())]);
     let samples = labels.zip(counts.iter().map(SingleWriterCounter::get));
     let help = "Target responses for rules with a sticky cookie.";
     metric_text::samples("tradewind_sticky_requests_total", "counter", help, samples, out);
@@ -468,7 +468,7 @@ fn write_events(rules: &[CountedRule], other: &Sums, out: &mut String) {
 
     for (counter, name, help) in metrics {
         let counted = all.iter().filter(|(_, events)| events[counter] > 0);
-        let series = counted.map(|(rule, events)| (format!("rule=\"{rule}\""), events[counter]));
+        let series = counted.map(|(rule, events)| ([("rule", *rule)], events[counter]));
         metric_text::samples(name, "counter", help, series, out);
     }
 }
@@ -479,8 +479,8 @@ fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut Stri
     let help =
         "Time from receiving the request headers to receiving the target's response headers.";
     declare(name, "histogram", help, out);
-    for (labels, exchanges) in target_series(rules, options.histograms_by_rule) {
-        exchanges.write(name, &labels, out);
+    for (rule, target, exchanges) in target_series(rules, options.histograms_by_rule) {
+        exchanges.write(name, &[("rule", rule), ("target", &target)], out);
     }
 
     let series = target_series(rules, false);
@@ -489,17 +489,20 @@ fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut Stri
         ("tradewind_response_body_bytes_total", "Response body bytes sent to clients."),
     ];
     for (direction, (name, help)) in counters.into_iter().enumerate() {
-        let bytes = series.iter().map(|(labels, of)| (labels, of.bytes()[direction]));
+        let bytes = series.iter().map(|(rule, target, of)| {
+            ([("rule", *rule), ("target", target.as_str())], of.bytes()[direction])
+        });
         metric_text::samples(name, "counter", help, bytes, out);
     }
 }
 
-/// Returns the labels and counters of each target. With `together`, a rule's targets are merged.
-fn target_series(rules: &[CountedRule], together: bool) -> Vec<(String, Arc<Exchanges>)> {
+/// Returns the rule, name and counters of each target. With `together`, a rule's targets are
+/// merged.
+fn target_series(rules: &[CountedRule], together: bool) -> Vec<(&str, String, Arc<Exchanges>)> {
     let mut series = Vec::new();
     for (id, rule) in rules {
         for (target, exchanges) in rule.counters().exchanges_by_target(together) {
-            series.push((format!("rule=\"{id}\",target=\"{target}\""), exchanges));
+            series.push((id.as_str(), target, exchanges));
         }
     }
     series

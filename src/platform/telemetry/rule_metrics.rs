@@ -4,7 +4,7 @@
 //! The traffic threads update the counters with relaxed additions, without a lock or a look-up.
 
 use std::collections::BTreeMap;
-use std::fmt::{Debug, Write};
+use std::fmt::Debug;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -28,6 +28,7 @@ use crate::telemetry::counters::exchanges::Exchanges;
 use crate::telemetry::counters::protection::{LimitedClients, SiteCounters};
 use crate::telemetry::counters::status::StatusCounters;
 use crate::telemetry::counters::symptom::SymptomCounters;
+use crate::telemetry::metric_text;
 
 pub trait HasRuleCounters: Debug + Send + Sync {
     fn counters(&self) -> &RuleCounters;
@@ -157,6 +158,7 @@ const FAILED: usize = 4;
 const METHODS: [&str; 8] = ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "other"];
 /// The labels for client protocols. HTTP/1.0 is reported as HTTP/1.1.
 const PROTOCOLS: [&str; 5] = ["http/1.1", "http/2", "http/3", "tls", "tcp"];
+const CLASS_NAMES: [&str; CLASSES] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 const OUTCOMES: [&str; 5] = ["failure", "connect_error", "timeout", "aborted", "success"];
 
 impl RuleCounters {
@@ -576,9 +578,14 @@ impl TargetCounters {
 pub(super) fn write_requests(name: &str, rule: &str, sums: &Sums, out: &mut String) {
     for (protocol, rows) in PROTOCOLS.iter().zip(&sums.requests) {
         for (method, counts) in METHODS.iter().zip(rows) {
-            for (class, count) in (1..).zip(counts).filter(|(_, count)| **count > 0) {
-                let of = format!("rule=\"{rule}\",method=\"{method}\",code_class=\"{class}xx\"");
-                let _ = writeln!(out, "{name}{{{of},protocol=\"{protocol}\"}} {count}");
+            for (class, count) in CLASS_NAMES.iter().zip(counts).filter(|(_, count)| **count > 0) {
+                let labels = [
+                    ("rule", rule),
+                    ("method", method),
+                    ("code_class", class),
+                    ("protocol", protocol),
+                ];
+                metric_text::sample(name, &labels, count, out);
             }
         }
     }
@@ -587,7 +594,7 @@ pub(super) fn write_requests(name: &str, rule: &str, sums: &Sums, out: &mut Stri
 pub(super) fn write_hedges(name: &str, rule: &str, sums: &Sums, out: &mut String) {
     let counts = HedgeResult::ALL.map(|result| (result, sums.events[result.counter()]));
     for (result, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
-        let _ = writeln!(out, "{name}{{rule=\"{rule}\",result=\"{}\"}} {count}", result.as_str());
+        metric_text::sample(name, &[("rule", rule), ("result", result.as_str())], count, out);
     }
 }
 
@@ -599,8 +606,8 @@ pub(super) fn write_attempts(
     out: &mut String,
 ) {
     for (outcome, count) in OUTCOMES.iter().zip(counts).filter(|(_, count)| *count > 0) {
-        let labels = format!("rule=\"{rule}\",target=\"{target}\",outcome=\"{outcome}\"");
-        let _ = writeln!(out, "{name}{{{labels}}} {count}");
+        let labels = [("rule", rule), ("target", target), ("outcome", outcome)];
+        metric_text::sample(name, &labels, count, out);
     }
 }
 

@@ -1,6 +1,5 @@
 //! Counts what the response cache does with requests. Only rules with a cache have these counters.
 
-use std::fmt::Write;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, OnceLock};
@@ -135,9 +134,7 @@ impl ReasonCounts {
 
     /// Writes the counts as Prometheus text.
     pub(in crate::telemetry) fn write(&self, out: &mut String) {
-        let counts = self
-            .used()
-            .map(|(reason, count)| (format!("reason=\"{reason}\""), count.load(Relaxed)));
+        let counts = self.used().map(|(reason, count)| ([("reason", reason)], count.load(Relaxed)));
         let help = "Responses that the cache did not store, by reason.";
         metric_text::samples("tradewind_cache_unstored_total", "counter", help, counts, out);
     }
@@ -161,7 +158,7 @@ pub(in crate::telemetry) fn write_results(
     out: &mut String,
 ) {
     for (result, count) in CacheResult::ALL.iter().zip(counts).filter(|(_, count)| **count > 0) {
-        let _ = writeln!(out, "{name}{{rule=\"{rule}\",result=\"{}\"}} {count}", result.as_str());
+        metric_text::sample(name, &[("rule", rule), ("result", result.as_str())], count, out);
     }
 }
 

@@ -3,7 +3,6 @@
 //! The traffic threads update the counters with relaxed additions. They take about 440 bytes, and
 //! exist only for targets with traffic.
 
-use std::fmt::Write;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -11,6 +10,8 @@ use std::time::Duration;
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::responses::{PLACES, Responses};
 use tradewind_model::reports::traffic::RequestStats;
+
+use crate::telemetry::metric_text::{self, Label};
 
 /// The latencies, byte counts and response classes of one target of a rule.
 #[derive(Debug)]
@@ -90,23 +91,12 @@ impl Exchanges {
 
     /// Writes the latencies as a Prometheus histogram. Only every second bucket is written, so the
     /// bounds are powers of two.
-    pub(in crate::telemetry) fn write(&self, name: &str, labels: &str, out: &mut String) {
-        let mut total = 0;
-        for (bucket, count) in self.latencies().0.iter().enumerate() {
-            total += count;
-            if bucket % 2 == 0
-                && let Some(bound) = Latencies::upper_bound(bucket)
-            {
-                let bound = bound.as_secs_f64();
-                let _ = writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {total}");
-            }
-        }
-
-        let sum = Duration::from_micros(self.micros.load(Relaxed)).as_secs_f64();
-        let _ = writeln!(
-            out,
-            "{name}_bucket{{{labels},le=\"+Inf\"}} {total}\n\
-             {name}_sum{{{labels}}} {sum}\n{name}_count{{{labels}}} {total}"
-        );
+    pub(in crate::telemetry) fn write(&self, name: &str, labels: &[Label<'_>], out: &mut String) {
+        let buckets = self.latencies().0.into_iter().enumerate().map(|(bucket, count)| {
+            let bound = if bucket % 2 == 0 { Latencies::upper_bound(bucket) } else { None };
+            (bound.map(|bound| bound.as_secs_f64()), count)
+        });
+        let sum = Duration::from_micros(self.micros.load(Relaxed));
+        metric_text::histogram_series(name, labels, buckets, sum, out);
     }
 }

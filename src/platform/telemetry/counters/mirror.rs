@@ -68,9 +68,9 @@ impl MirrorCounters {
     pub(in crate::telemetry) fn write(&self, out: &mut String) {
         let by_rule = self.by_rule.locked().clone();
         let mut samples = Vec::new();
-        for (rule, counts) in by_rule {
+        for (rule, counts) in &by_rule {
             for result in MirrorResult::ALL {
-                let labels = format!("rule=\"{rule}\",result=\"{}\"", result.as_str());
+                let labels = [("rule", rule.as_str()), ("result", result.as_str())];
                 samples.push((labels, counts[result as usize].load(Relaxed)));
             }
         }

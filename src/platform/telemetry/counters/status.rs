@@ -1,11 +1,13 @@
 //! Counts the responses of one rule by their exact status. A rule sees few of the 900 possible
 //! statuses, so the counters form an append-only list that needs no lock.
 
+use core::fmt::NumBuffer;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+
+use crate::telemetry::metric_text;
 
 #[derive(Debug, Default)]
 pub(in crate::telemetry) struct StatusCounters(OnceLock<Box<Entry>>);
@@ -39,7 +41,9 @@ pub(in crate::telemetry) fn write(
     counts: &BTreeMap<u16, u64>,
     out: &mut String,
 ) {
+    let mut digits = NumBuffer::new();
     for (status, count) in counts {
-        let _ = writeln!(out, "{name}{{rule=\"{rule}\",code=\"{status}\"}} {count}");
+        let labels = [("rule", rule), ("code", status.format_into(&mut digits))];
+        metric_text::sample(name, &labels, count, out);
     }
 }

@@ -2,7 +2,6 @@
 //! sampled.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64};
@@ -10,6 +9,8 @@ use std::sync::atomic::{AtomicU16, AtomicU64};
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+
+use crate::telemetry::metric_text;
 
 /// The most stored samples of one rule. A limit is needed because long requests may still add
 /// samples when nothing collects them any more.
@@ -90,6 +91,6 @@ pub(in crate::telemetry) fn write(name: &str, rule: &str, counts: &[u64], out: &
     for (symptom, count) in
         Symptom::UNSUCCESSFUL.iter().zip(counts).filter(|(_, count)| **count > 0)
     {
-        let _ = writeln!(out, "{name}{{rule=\"{rule}\",outcome=\"{}\"}} {count}", symptom.as_str());
+        metric_text::sample(name, &[("rule", rule), ("outcome", symptom.as_str())], count, out);
     }
 }

@@ -51,7 +51,7 @@ impl TunnelCounters {
     pub(in crate::telemetry) fn write(&self, out: &mut String) {
         let all = self.0.locked();
         let samples = all.iter().map(|((rule, url), bytes)| {
-            (format!("rule=\"{rule}\",target=\"{url}\""), open_connections(bytes))
+            ([("rule", rule.as_str()), ("target", &**url)], open_connections(bytes))
         });
         let help = "Open passthrough connections.";
         metric_text::samples("tradewind_passed_connections", "gauge", help, samples, out);

@@ -60,7 +60,8 @@ impl LimitRefusals {
     pub(super) fn write_metrics(&self, out: &mut String) {
         let counts = self.rules.iter().map(|((rule, is_dry_run), count)| {
             let rule = rule.as_ref().map_or("_other", RuleId::as_str);
-            (format!("rule=\"{rule}\",dry_run=\"{is_dry_run}\""), count)
+            let dry_run = if *is_dry_run { "true" } else { "false" };
+            ([("rule", rule), ("dry_run", dry_run)], count)
         });
         let help =
             "Requests refused by a rate limit of this rule or site, including dry-run refusals.";
