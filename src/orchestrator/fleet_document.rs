@@ -4,9 +4,11 @@
 use bytes::Bytes;
 use serde_json::json;
 use tradewind_control::wire::fleet::document::changes::{Change, Commit, VersionChange};
-use tradewind_control::wire::fleet::document::nodes::{Addresses, Arrival, NodeEntry};
+use tradewind_control::wire::fleet::document::nodes::{
+    Addresses, Arrival, FeedSource, NodeEntry, ShownState,
+};
 use tradewind_control::wire::fleet::document::{FleetDocument, Source};
-use tradewind_control::wire::fleet::facts::{FeedSource, FleetFacts};
+use tradewind_control::wire::fleet::facts::FleetFacts;
 use tradewind_control::wire::fleet::outline::{FleetOutline, Hashes, OutlinedNode};
 use tradewind_control::wire::fleet::readiness::add_readiness;
 use tradewind_control::wire::fleet::selection::{FleetSelection, MAX_LISTED};
@@ -197,7 +199,7 @@ fn node_row(
     NodeEntry {
         name: follower.hello.node.to_string(),
         region: follower.hello.region.clone(),
-        state: condition.state.as_str().to_owned(),
+        state: ShownState::Assessed(condition.state).into(),
         draining: follower.report.as_ref().is_some_and(|report| report.draining),
         needs_attention: condition.state.severity().is_some()
             && !seen.has_lost(follower, condition.state),
@@ -215,7 +217,7 @@ fn node_row(
             peer: follower.hello.peer_address.map(|address| address.to_string()),
         }),
         group: follower.hello.group().map(|group| group.name.as_str().to_owned()),
-        feed: Some(feed(follower, condition.state, seen).as_str().to_owned()),
+        feed: Some(feed(follower, condition.state, seen).into()),
         arrival: arrival(follower, followers, seen.head),
         reported_links: follower.links().cloned(),
         ..NodeEntry::default()

@@ -75,6 +75,7 @@ fn evaluate_once(shared: &OrchestratorContext) {
 
 fn log(problem: &ProblemEntry) {
     let ProblemEntry { id, severity, text, next, recurrences, .. } = problem;
+    let severity = severity.as_str();
     if problem.ended.is_some() {
         tracing::info!(problem = id, severity, recurrences, text, "a problem has ended");
     } else if problem.notice().is_some() {

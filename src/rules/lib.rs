@@ -9,6 +9,7 @@ pub mod filters;
 pub mod identity_items;
 pub mod schema;
 pub mod wire;
+pub mod word;
 
 #[cfg(test)]
 mod tests;

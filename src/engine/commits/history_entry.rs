@@ -45,11 +45,18 @@ words! {
     }
 }
 
+impl HistoryKind {
+    /// Whether a version of this kind lost in a merge, an adoption or a recovery.
+    pub fn is_discarded(self) -> bool {
+        matches!(self, HistoryKind::Conflict | HistoryKind::Orphaned | HistoryKind::Archived)
+    }
+}
+
 impl RuleHistoryEntry {
     /// Whether the version served requests, which means that it lost in neither a merge nor an
     /// adoption.
     pub fn was_in_force(&self) -> bool {
-        !matches!(self.kind, HistoryKind::Conflict | HistoryKind::Orphaned | HistoryKind::Archived)
+        !self.kind.is_discarded()
     }
 
     /// Whether the version lost a conflict that an operator should review.

@@ -92,7 +92,8 @@ fn partly_reachable_target_is_not_blamed() {
         traffic.add_summary(&iad, "iad", &second(0, 2, TargetCondition::Ejected), at(now));
     }
     let overview = Overview::of_rules(&traffic, &rules, at(20));
-    let states: Vec<&str> = overview.targets.values().map(|one| one.state.as_str()).collect();
+    let states: Vec<&str> =
+        overview.targets.values().map(|one| one.state.kind().as_str()).collect();
     assert_eq!(states, ["ejected", "ok", "draining"]);
     let flow = &overview.flows[&("fra".to_owned(), address(8_080))];
     assert_eq!(flow.0.succeeded, 100);
@@ -433,7 +434,10 @@ fn partitioned_node_cannot_mark_target_unreachable() {
             }
         }
         assert_eq!(
-            Overview::of_rules(&traffic, &rules, at(10)).targets[&address(8_081)].state.as_str(),
+            Overview::of_rules(&traffic, &rules, at(10)).targets[&address(8_081)]
+                .state
+                .kind()
+                .as_str(),
             state
         );
     }
@@ -784,6 +788,6 @@ fn target_health_ignores_nodes_without_matching_port() {
             traffic.set_ports(&iad, &[NamedPort::parse(port).unwrap()]);
         }
         let overview = Overview::of_rules(&traffic, &rules, at(20));
-        assert_eq!(overview.targets[&address(8_080)].state.as_str(), expected);
+        assert_eq!(overview.targets[&address(8_080)].state.kind().as_str(), expected);
     }
 }

@@ -94,6 +94,20 @@ pub enum TargetState {
 }
 
 words! {
+    /// A [`TargetState`] without its details, as API documents name it.
+    pub enum TargetStateKind {
+        /// See [`TargetState::Used`].
+        Used = "ok",
+        /// See [`TargetState::Draining`].
+        Draining = "draining",
+        /// See [`TargetState::Slow`].
+        Slow = "slow",
+        /// See [`TargetState::Ejected`].
+        Ejected = "ejected",
+        /// See [`TargetState::Unreachable`].
+        Unreachable = "unreachable",
+    }
+
     /// How a target fails, ordered from the least to the most specific cause.
     pub enum Failure {
         /// Nodes do not use the target, either because it hangs or because of failures that this
@@ -111,14 +125,14 @@ words! {
 }
 
 impl TargetState {
-    /// The name of the state in API documents.
-    pub fn as_str(&self) -> &'static str {
+    /// The state without its details.
+    pub fn kind(&self) -> TargetStateKind {
         match self {
-            TargetState::Used => "ok",
-            TargetState::Draining => "draining",
-            TargetState::Slow { .. } => "slow",
-            TargetState::Ejected { .. } => "ejected",
-            TargetState::Unreachable { .. } => "unreachable",
+            TargetState::Used => TargetStateKind::Used,
+            TargetState::Draining => TargetStateKind::Draining,
+            TargetState::Slow { .. } => TargetStateKind::Slow,
+            TargetState::Ejected { .. } => TargetStateKind::Ejected,
+            TargetState::Unreachable { .. } => TargetStateKind::Unreachable,
         }
     }
 

@@ -164,15 +164,27 @@ impl RelayFault {
     }
 }
 
+words! {
+    /// Whether a node can use a relay, as `explain` shows it.
+    pub enum RelayUsability {
+        /// The relay takes requests.
+        Reachable = "reachable",
+        /// The node reaches the relay, which is being taken out of service.
+        Draining = "draining",
+        /// The node cannot connect to the relay.
+        Unreachable = "unreachable",
+    }
+}
+
 impl RelayStatus {
-    /// The relay's state: `reachable`, `draining` or `unreachable`.
-    pub fn as_str(&self) -> &'static str {
+    /// Whether the node can use the relay.
+    pub fn usability(&self) -> RelayUsability {
         if !self.is_reachable {
-            "unreachable"
+            RelayUsability::Unreachable
         } else if self.is_draining {
-            "draining"
+            RelayUsability::Draining
         } else {
-            "reachable"
+            RelayUsability::Reachable
         }
     }
 }

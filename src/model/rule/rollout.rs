@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use crate::ids::NodeId;
 use crate::moment::WallTime;
+use crate::words;
 
 /// The state of a rollout, which is stored together with the old version of the rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +75,29 @@ pub struct Scope {
     pub share: u64,
     /// Selects all nodes in these regions.
     pub regions: Vec<String>,
+}
+
+words! {
+    /// The state of a rollout as the API reports it.
+    pub enum RolloutState {
+        /// The rollout advances when a stage has succeeded.
+        Running = "running",
+        /// An operator has paused the rollout.
+        Paused = "paused",
+        /// All nodes use the new version.
+        Completed = "completed",
+        /// The orchestrator has restored the old version.
+        Reverted = "reverted",
+        /// An operator has restored the old version.
+        Aborted = "aborted",
+    }
+}
+
+impl RolloutState {
+    /// Whether the rollout is no longer under way.
+    pub fn has_ended(self) -> bool {
+        !matches!(self, RolloutState::Running | RolloutState::Paused)
+    }
 }
 
 impl Rollout {

@@ -212,7 +212,7 @@ fn relay_entry(relay: &RelayStatus, target: &ExplainedTarget) -> RelayEntry {
     RelayEntry {
         node: relay.name.node.clone(),
         address: relay.name.address.clone(),
-        state: relay.as_str().to_owned(),
+        state: relay.usability().into(),
         target_fails: target.failing_at_relays.contains(&relay.name.address),
     }
 }

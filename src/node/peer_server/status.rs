@@ -64,7 +64,7 @@ pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Respon
         known: status.known.to_wire(),
         behind_ms: behind,
         staleness_ms: status.staleness.map(|staleness| millis(staleness + since)),
-        feed: status.feed.to_wire(),
+        feed: status.feed.into(),
         path: status.path.to_wire(),
         orchestrator: view.orchestrator.as_deref().map(str::to_owned),
         orchestrators: orchestrators.collect(),

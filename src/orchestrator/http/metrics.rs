@@ -2,12 +2,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use tradewind_control::wire::fleet::document::nodes::ShownState;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::node_state::{NodeState, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::expiry::Expiry;
+use tradewind_model::words::Words;
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
 
@@ -80,17 +82,18 @@ fn write_node_states(shared: &OrchestratorContext, head: Position, text: &mut St
         let states = followers.iter().filter_map(|node| {
             let state = node_state(node, &seen).state;
             let is_fed = seen.fed(node, state).is_some_and(|fed| !fed.is_stuck());
-            (!seen.has_lost(node, state)).then_some(if is_fed { "fed" } else { state.as_str() })
+            let shown = if is_fed { ShownState::Fed } else { ShownState::Assessed(state) };
+            (!seen.has_lost(node, state)).then_some(shown)
         });
-        let states: Vec<&str> = states.collect();
+        let states: Vec<ShownState> = states.collect();
         (states, followers.connected_here())
     };
 
-    let nodes =
-        NodeState::ALL.map(|state| state.as_str()).into_iter().chain(["fed"]).map(|state| {
-            let count = states.iter().filter(|one| **one == state).count();
-            ([("state", state)], count)
-        });
+    let all = NodeState::ALL.map(ShownState::Assessed).into_iter().chain([ShownState::Fed]);
+    let nodes = all.map(|state| {
+        let count = states.iter().filter(|one| **one == state).count();
+        ([("state", state.as_str())], count)
+    });
     samples("tradewind_nodes", "gauge", "Number of nodes by state.", nodes, text);
     connected
 }

@@ -9,6 +9,7 @@ use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Urgency, named, problem_id};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::moment::{Moment, millis};
+use tradewind_rules::word::Word;
 
 /// How long an error must last before it triggers a page. A shorter one, such as the restart of a
 /// node, does not.
@@ -39,7 +40,7 @@ pub(super) struct JournalEntry {
     /// Whether the last evaluation found the problem.
     pub(super) is_present: bool,
     /// The severity with which the problem was last found.
-    severity: String,
+    severity: Word<Severity>,
     /// Whether the problem was last found as a part of another problem.
     pub(super) is_part: bool,
     /// Whether the problem's rules were muted when it was last found.
@@ -160,14 +161,14 @@ impl JournalEntry {
 
     /// Returns the severity for alerts, or `None` if no alert should fire. A lasting problem keeps
     /// its severity while it is briefly absent.
-    pub(super) fn alert_severity(&self) -> Option<&str> {
+    pub(super) fn alert_severity(&self) -> Option<Word<Severity>> {
         if self.is_lasting_error() && !self.has_deadline {
-            return Some(Severity::Error.as_str());
+            return Some(Severity::Error.into());
         }
 
         let is_held =
             self.last_error != self.last_seen && self.last_seen >= self.opened + LASTING_MS;
-        (self.is_present || is_held).then_some(&self.severity)
+        (self.is_present || is_held).then(|| self.severity.clone())
     }
 
     /// The problem as the history shows it.
@@ -342,9 +343,9 @@ pub(super) fn merge_group(
     whole
 }
 
-/// Parses a problem's severity. The worst severity sorts first.
+/// A problem's severity, if this release knows it. The worst severity sorts first.
 pub(super) fn severity(problem: &ProblemEntry) -> Option<Severity> {
-    Severity::parse(&problem.severity)
+    problem.severity.known()
 }
 
 fn rank(problem: &ProblemEntry) -> impl Ord + use<> {

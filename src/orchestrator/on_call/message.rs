@@ -134,7 +134,7 @@ fn line(cluster: &str, problem: &ProblemEntry) -> String {
     // would fail when pasted.
     let is_spoilt = problem.command.as_ref().is_some_and(|it| !escaped(next).contains(it));
     let hint = if is_spoilt { " (copy the command from `tradewind check`)" } else { "" };
-    let kind = if problem.severity == Severity::Warning.as_str() { "Warning" } else { "Error" };
+    let kind = if problem.severity == Severity::Warning { "Warning" } else { "Error" };
     format!("{kind} in `{cluster}`{again}{urgency}: `{text}`\nNext: `{}`{hint}", escaped(next))
 }
 

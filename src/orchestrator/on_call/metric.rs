@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Urgency;
 use tradewind_platform::telemetry::metric_text::samples;
+use tradewind_rules::word::Word;
 
 use super::entry::{JournalEntry, grouped};
 
@@ -34,12 +35,12 @@ pub(super) fn write(open: &[(&JournalEntry, bool)], now: u64, text: &mut String)
     let help = "How long a sub-problem of a larger problem has been open.";
     samples("tradewind_problem_part_open_seconds", "gauge", help, series(&parts, now), text);
 
-    let counts = Severity::ALL.map(Severity::as_str).map(|severity| {
+    let counts = Severity::ALL.map(|severity| {
         let entries = wholes
             .iter()
             .map(|(entry, _)| *entry)
-            .filter(|it| it.alert_severity() == Some(severity));
-        ([("severity", severity)], grouped(entries).len())
+            .filter(|it| it.alert_severity() == Some(severity.into()));
+        ([("severity", severity.as_str())], grouped(entries).len())
     });
     samples("tradewind_problems", "gauge", "Open problems.", counts, text);
 }
@@ -50,8 +51,8 @@ fn series(open: &[(&JournalEntry, bool)], now: u64) -> BTreeMap<Labels, u64> {
         let Some(severity) = entry.alert_severity() else { continue };
         // Every problem gets its first series before any gets a second one.
         for (number, rule) in rules_of(entry).into_iter().enumerate() {
-            let order = (number, !entry.was_urgent(), Severity::parse(severity));
-            all.push((order, *entry, rule, severity, is_silenced));
+            let order = (number, !entry.was_urgent(), severity.known());
+            all.push((order, *entry, rule, severity.clone(), is_silenced));
         }
     }
 
@@ -61,20 +62,25 @@ fn series(open: &[(&JournalEntry, bool)], now: u64) -> BTreeMap<Labels, u64> {
 
     let labelled = all.into_iter().map(|(_, entry, rule, severity, is_silenced)| {
         let open_seconds = now.saturating_sub(entry.opened) / 1_000;
-        (labels(entry, rule, severity, *is_silenced), open_seconds)
+        (labels(entry, rule, &severity, *is_silenced), open_seconds)
     });
     labelled.collect()
 }
 
-fn labels(entry: &JournalEntry, rule: &str, severity: &str, is_silenced: bool) -> Labels {
-    let can_page = severity == Severity::Error.as_str() || entry.has_deadline;
+fn labels(
+    entry: &JournalEntry,
+    rule: &str,
+    severity: &Word<Severity>,
+    is_silenced: bool,
+) -> Labels {
+    let can_page = *severity == Severity::Error || entry.has_deadline;
     let urgency = if entry.was_urgent() && can_page { Urgency::High } else { Urgency::Low };
 
     [
         ("kind", label_value(entry.kind())),
         ("subject", label_value(entry.subject())),
         ("rule", label_value(rule)),
-        ("severity", severity.to_owned()),
+        ("severity", severity.to_string()),
         ("silenced", is_silenced.to_string()),
         ("urgency", urgency.as_str().to_owned()),
     ]

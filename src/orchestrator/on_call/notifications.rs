@@ -93,7 +93,7 @@ pub(super) fn add(
         let mut problem = merge_group(&group, |it| it.problem.clone());
         let urgency =
             if group.iter().any(|it| it.should_page()) { Urgency::High } else { Urgency::Low };
-        problem.urgency = Some(urgency.as_str().to_owned());
+        problem.urgency = Some(urgency.into());
         problem.since = problem.since.or(Some(group[0].opened));
         problem.resolution = None;
         problem.rules.truncate(MAX_NAMES);

@@ -4,6 +4,7 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::changes::RolloutEntry;
 use tradewind_engine::rollout::decision::{Decision, Situation, decide};
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::rollout::RolloutState;
 
 use super::controller::situation;
 use super::lockout;
@@ -24,8 +25,8 @@ pub(crate) struct RunningRollout {
 }
 
 impl RunningRollout {
-    pub(crate) fn state(&self) -> &'static str {
-        if self.group.rollout().paused { "paused" } else { "running" }
+    pub(crate) fn state(&self) -> RolloutState {
+        if self.group.rollout().paused { RolloutState::Paused } else { RolloutState::Running }
     }
 
     /// Whether the rollout waits because the evidence is inconclusive.
@@ -98,7 +99,7 @@ fn rollout_entry(status: &RunningRollout) -> RolloutEntry {
         id: rollout.id.clone(),
         rules: rules.collect(),
         rules_total: status.group.0.len(),
-        state: status.state().to_owned(),
+        state: status.state().into(),
         stage: rollout.stage(),
         stage_number: rollout.begun,
         stages: rollout.stages.len(),

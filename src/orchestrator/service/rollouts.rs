@@ -12,7 +12,7 @@ use tradewind_engine::commits::write::Write;
 use tradewind_engine::rollout::stats::Group as Nodes;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::reports::traffic::{RequestStats, Requests};
-use tradewind_model::rule::rollout::{Rollout, Stage, Unclear};
+use tradewind_model::rule::rollout::{Rollout, RolloutState, Stage, Unclear};
 use tradewind_proto::v1::rollout_service_server::RolloutService;
 use tradewind_proto::v1::{
     ControlRolloutRequest, ControlRolloutResponse, ListRolloutsRequest, ListRolloutsResponse,
@@ -32,7 +32,7 @@ use crate::records::LedgerRecords;
 use crate::rollouts::controller::{old_body, with_rollout, write};
 use crate::rollouts::start;
 use crate::rollouts::start::{RolloutPlan, plan};
-use crate::rollouts::status::{RunningRollout as RolloutState, under_way};
+use crate::rollouts::status::{RunningRollout, under_way};
 use crate::store::recent_changes::RecentChange;
 
 pub(crate) struct RolloutCalls {
@@ -244,8 +244,8 @@ fn read_request(request: &StageRulesRequest) -> Result<start::StagingRequest, St
     Ok(start::StagingRequest { by_prefix: request.by_prefix, stages, stage_time, unclear })
 }
 
-fn running(status: &RolloutState) -> RolloutStatus {
-    let RolloutState { group, situation, included, .. } = status;
+fn running(status: &RunningRollout) -> RolloutStatus {
+    let RunningRollout { group, situation, included, .. } = status;
     let rollout = group.rollout();
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let compared = situation.rules.iter().map(|(rule, groups)| RolloutComparison {
@@ -257,7 +257,7 @@ fn running(status: &RolloutState) -> RolloutStatus {
     RolloutStatus {
         id: rollout.id.clone(),
         rules: group.0.iter().map(|staged| staged.id.to_string()).collect(),
-        state: status.state().to_owned(),
+        state: status.state().as_str().to_owned(),
         detail: status.detail(),
         stages: rollout.stages.iter().map(Stage::to_string).collect(),
         stage: rollout.stage().unwrap_or_default(),
@@ -294,10 +294,11 @@ fn ended(change: &RecentChange) -> Option<RolloutStatus> {
     let (id, rest) = message.strip_prefix("rollout ")?.split_once(' ')?;
     let (state, detail) = rest.split_once(": ").unwrap_or((rest, ""));
 
-    ["completed", "reverted", "aborted"].contains(&state).then(|| RolloutStatus {
+    let state = RolloutState::parse(state)?;
+    state.has_ended().then(|| RolloutStatus {
         id: id.to_owned(),
         rules: change.rules.iter().map(|rule| rule.id.to_string()).collect(),
-        state: state.to_owned(),
+        state: state.as_str().to_owned(),
         detail: detail.to_owned(),
         changed_ms: change.at.0,
         author: change.note.author().to_owned(),

@@ -20,6 +20,7 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::{is_restoring, note_from_headers};
 use tradewind_engine::commits::sequencer::Write;
+use tradewind_engine::commits::write::Outcome;
 use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
@@ -194,7 +195,7 @@ impl RuleService for RuleCalls {
                     ) =>
             {
                 let head = *self.records.view().ledger.head();
-                let outcome = "unchanged".to_owned();
+                let outcome = Outcome::Unchanged.as_str().to_owned();
                 DeleteRuleResponse {
                     result: Some(proto::RuleResult {
                         id: request.id,
@@ -400,7 +401,9 @@ fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[RolloutRules
     let staged: BTreeMap<&str, &Arc<RuleInRollout>> =
         staged.map(|staged| (staged.id.as_str(), staged)).collect();
 
-    for result in response.results.iter_mut().filter(|one| one.outcome != "unchanged") {
+    for result in
+        response.results.iter_mut().filter(|one| one.outcome != Outcome::Unchanged.as_str())
+    {
         let Some(previous) = staged.get(result.id.as_str()) else { continue };
         let current = after.record(&previous.id).and_then(|record| rollout_of(record.body.data()?));
         let goes_on = current.is_some_and(|current| current.id == previous.data.rollout.id);

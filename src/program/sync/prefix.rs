@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tradewind_control::wire::sync_source::{fingerprint, marker_rule};
+use tradewind_engine::commits::write::Outcome;
 use tradewind_import::kubernetes::PublishedRules;
 use tradewind_import::translation::{Import, Imported, SourceAtPort};
 use tradewind_model::ids::RuleId;
@@ -539,8 +540,8 @@ impl PrefixWriter {
 }
 
 fn log_writes(applied: &AppliedCommit) {
-    for rule in applied.rules.iter().filter(|rule| rule.outcome != "unchanged") {
-        let what = if rule.outcome == "retired" { "deleted" } else { "written" };
+    for rule in applied.rules.iter().filter(|rule| rule.outcome != Outcome::Unchanged) {
+        let what = if rule.outcome == Outcome::Retired { "deleted" } else { "written" };
         tracing::info!(rule = rule.id, version = rule.version, "a rule was {what}");
         for warning in &rule.warnings {
             tracing::warn!(rule = rule.id, "{warning}");

@@ -1,14 +1,17 @@
 //! The JSON document of `GET /v1/explain`, which describes how the rules handle one request.
 //!
 //! An `Option<Option<_>>` is written as absent, `null` or a value. Invariant: documents of other
-//! releases can be read. Missing fields have defaults, unknown keys are ignored, and states and
-//! kinds are strings.
+//! releases can be read. Missing fields have defaults, unknown keys are ignored, and unknown
+//! states and kinds are kept as strings.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_model::reports::relay_problem::RelayUsability;
+use tradewind_model::words;
 
 use super::combined_settings::Setting;
 use super::pools::PoolTarget;
+use crate::word::Word;
 
 /// The whole document.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -25,7 +28,9 @@ pub struct ExplanationDocument {
     pub protected_by: Vec<String>,
     pub settings: Vec<Setting>,
     pub steps: Vec<StepEntry>,
-    pub verdict: Option<VerdictEntry>,
+    // The published schema allows `null`, although every document has a verdict.
+    #[schemars(with = "Option<VerdictEntry>", extend("default" = null))]
+    pub verdict: VerdictEntry,
     pub notes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alternative: Option<usize>,
@@ -68,8 +73,24 @@ pub struct StepEntry {
     pub phase: String,
     pub from: Option<String>,
     pub from_kind: Option<String>,
-    pub result: String,
+    pub result: Word<StepResult>,
     pub text: String,
+}
+
+words! {
+    /// What a step does with the request.
+    pub enum StepResult {
+        /// The request continues.
+        Passes = "passes",
+        /// The result depends on something that is not checked, such as a password.
+        Depends = "depends",
+        /// The request ends with an error.
+        Refuses = "refuses",
+        /// The node answers the request itself.
+        Responds = "responds",
+        /// The request does not meet the `when` of the filter.
+        Skipped = "skipped",
+    }
 }
 
 /// What becomes of the request.
@@ -181,7 +202,7 @@ pub struct TargetEntry {
 pub struct RelayEntry {
     pub node: String,
     pub address: String,
-    pub state: String,
+    pub state: Word<RelayUsability>,
     pub target_fails: bool,
 }
 

@@ -4,7 +4,7 @@
 //! 1970, and an `Option<Option<_>>` is written as absent, `null` or a value.
 //!
 //! Invariant: documents of other releases can be read. Missing fields have defaults, unknown keys
-//! are ignored, and states and kinds are strings.
+//! are ignored, and unknown states and kinds are kept as strings.
 
 pub mod changes;
 pub mod events;
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn fleet_document_tolerates_missing_and_unknown_keys() {
         let document = FleetDocument::deserialize(of_another_release()).unwrap();
-        assert_eq!(document.nodes[0].state, "asleep");
+        assert_eq!(document.nodes[0].state.as_str(), "asleep");
         assert_eq!(document.rules[0].stats.requests_per_second, Some(3.0));
         assert!(document.problems.is_empty());
     }

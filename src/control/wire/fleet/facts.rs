@@ -6,7 +6,6 @@ use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, WallTime, millis};
-use tradewind_model::words;
 
 use super::document::Source;
 use super::document::changes::Change;
@@ -36,18 +35,6 @@ pub struct FleetFacts<'a> {
     /// links.
     pub nodes: Vec<NodeEntry>,
     pub changes: Vec<Change>,
-}
-
-words! {
-    /// The source from which a node receives new rules.
-    pub enum FeedSource {
-        /// The node follows an orchestrator's stream.
-        Stream = "stream",
-        /// The node receives rules from other nodes, because its stream lags or has failed.
-        Neighbour = "neighbour",
-        /// The node receives no new rules.
-        None = "none",
-    }
 }
 
 impl FleetFacts<'_> {

@@ -52,11 +52,11 @@ impl Inventory<'_> {
     fn source(&self, status: &SourceStatus) -> SyncEntry {
         let wall_at = |moment| self.wall.0.saturating_sub(millis(self.now.since(moment)));
         SyncEntry {
-            kind: status.source.kind.as_str().to_owned(),
+            kind: status.source.kind.into(),
             name: status.source.name.clone(),
             prefix: status.prefix.clone(),
             rules: count_rules(self.ledger, &status.prefix),
-            state: status.state.as_str().to_owned(),
+            state: status.state.into(),
             detail: status.detail(self.now),
             last_heard_at: status.last_heard.map(wall_at),
         }
@@ -65,7 +65,7 @@ impl Inventory<'_> {
     fn tls(&self, id: &str) -> Option<Tls> {
         let (_, rule) = self.rules.get(&RuleId::parse(id)?)?;
         let (state, expires) = self.certificates.of_hosts(&rule.hosts)?;
-        Some(Tls { state: state.as_str().to_owned(), expires_at: expires.map(|at| at.0) })
+        Some(Tls { state: state.into(), expires_at: expires.map(|at| at.0) })
     }
 }
 
@@ -73,7 +73,7 @@ fn certificate(status: &CertificateStatus) -> CertificateEntry {
     let failure = status.failure.as_ref();
     CertificateEntry {
         name: status.name.clone(),
-        state: status.state.as_str().to_owned(),
+        state: status.state.into(),
         expires_at: status.expires.map(|at| at.0),
         last_error: failure.map(|(error, _)| error.clone()),
         next_attempt_at: failure.map(|(_, at)| at.0).filter(|at| *at > 0),
@@ -87,7 +87,7 @@ fn relay(relay: &RelayOverview) -> RelayEntry {
         node: relay.node.to_string(),
         region: relay.region.clone(),
         address: relay.address.to_string(),
-        state: relay.state.as_str().to_owned(),
+        state: relay.state.into(),
         detail: relay.detail.clone(),
     }
 }

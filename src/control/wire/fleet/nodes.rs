@@ -3,15 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tradewind_engine::fleet::node_state::NodeState::{Behind, Gone, Live, ShutDown, Silent};
 use tradewind_engine::problems::detour_problems::detours_by_regions;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::report_details::{DetourLink, NeighbourLink};
+use tradewind_rules::word::Word;
 
+use super::document::nodes::ShownState::{self, Assessed};
 use super::document::nodes::{
-    Detour, Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry, RegionEntry,
+    Detour, Distance, FeedSource, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry,
+    RegionEntry,
 };
-use super::facts::{FeedSource, FleetFacts};
+use super::facts::FleetFacts;
 use super::refusals;
 use super::stats::{is_failing, rate, rounded, rounded_ms, stats};
 
@@ -32,13 +36,15 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
     let mut rows: Vec<&NodeEntry> = facts.nodes.iter().filter(is_selected).collect();
     rows.sort_by_key(|row| {
         let is_in_large_region = !small.contains(&row.region);
-        (!row.needs_attention, row.state == "live", is_in_large_region, &row.region, &row.name)
+        let is_live = row.state == Assessed(Live);
+        (!row.needs_attention, is_live, is_in_large_region, &row.region, &row.name)
     });
 
     // Add each node's traffic, and the details that the selection asks for.
     let entries = rows.iter().map(|row| {
-        let is_there =
-            !matches!(&*row.state, "gone" | "shut_down" | "unknown") || row.fed_by.is_some();
+        let is_absent =
+            matches!(row.state.known(), Some(Assessed(Gone | ShutDown) | ShownState::Unknown));
+        let is_there = !is_absent || row.fed_by.is_some();
         let heard = if is_there { traffic.get(&*row.name) } else { None };
         let names = || neighbours(row).iter().map(|link| link.name.clone()).collect();
 
@@ -48,7 +54,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
             p99_ms: heard.map(|it| it.p99_ms.map(|ms| rounded(ms, 10.0))),
             failed_share: heard.map(|it| rounded(it.requests.failed_share(), 1e5)),
             failing: heard.is_some_and(|it| is_failing(it.requests.failed, it.requests.answered)),
-            condition: condition(row).to_owned(),
+            condition: condition(row),
             neighbours: small.contains(&row.region).then(names),
             links: if facts.selection.is_detailed() { links(row, facts) } else { None },
             addresses: if facts.selection.is_detailed() { row.addresses.clone() } else { None },
@@ -59,12 +65,12 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
     (facts.selection.first_nodes(entries), rows.len())
 }
 
-fn condition(row: &NodeEntry) -> &str {
-    let is_fed = row.feed.as_deref() == Some(FeedSource::Neighbour.as_str());
-    match row.state.as_str() {
-        "live" | "behind" | "silent" | "gone" if is_fed => "fed",
-        "silent" | "gone" if row.group.is_some() => "lost",
-        state => state,
+fn condition(row: &NodeEntry) -> Word<ShownState> {
+    let is_fed = row.feed == Some(FeedSource::Neighbour.into());
+    match row.state.known() {
+        Some(Assessed(Live | Behind | Silent | Gone)) if is_fed => ShownState::Fed.into(),
+        Some(Assessed(Silent | Gone)) if row.group.is_some() => ShownState::Lost.into(),
+        _ => row.state.clone(),
     }
 }
 
@@ -80,9 +86,7 @@ fn search_text(row: &NodeEntry) -> String {
 /// report is kept.
 fn neighbours(row: &NodeEntry) -> &[NeighbourLink] {
     match &row.reported_links {
-        Some((_, links)) if row.feed.as_deref() != Some(FeedSource::None.as_str()) => {
-            &links.neighbours
-        }
+        Some((_, links)) if row.feed != Some(FeedSource::None.into()) => &links.neighbours,
         _ => &[],
     }
 }
@@ -97,7 +101,7 @@ fn links(row: &NodeEntry, facts: &FleetFacts<'_>) -> Option<Links> {
             kind: link.kind.clone(),
             rtt_ms: link.rtt.map(rounded_ms),
             region: known.map(|other| other.region.clone()),
-            condition: known.map(|other| condition(other).to_owned()),
+            condition: known.map(condition),
         }
     });
 
@@ -138,7 +142,7 @@ pub(super) fn regions(
         region.nodes += 1;
         region.attention += usize::from(node.needs_attention);
         region.current += usize::from(node.revision >= Some(facts.position.revision.0));
-        *region.conditions.entry(condition(node).to_owned()).or_default() += 1;
+        *region.conditions.entry(condition(node).to_string()).or_default() += 1;
         for other in neighbours(node).iter().filter_map(|link| region_of.get(&*link.name)) {
             *region.links.entry((*other).clone()).or_default() += 1;
         }
@@ -155,7 +159,7 @@ pub(super) fn regions(
             stats(requests, abandoned.get(name).copied().unwrap_or(0), &latencies, seconds);
         refusals::add_share(&mut stats, facts.overview.refusals.regions.get(name));
         stats.traffic_unknown =
-            !reporting.contains(name) && region.conditions.keys().any(|it| it != "shut_down");
+            !reporting.contains(name) && region.conditions.keys().any(|it| it != ShutDown.as_str());
         RegionEntry { name: name.to_owned(), stats, ..region }
     });
     listed.collect()

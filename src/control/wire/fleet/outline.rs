@@ -9,6 +9,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tonic::metadata::{MetadataMap, MetadataValue};
+use tradewind_rules::word::Word;
+
+use super::document::nodes::ShownState;
 
 /// How often a node asks for the outline.
 pub const INTERVAL: Duration = Duration::from_secs(60);
@@ -43,7 +46,7 @@ pub struct FleetOutline {
 pub struct OutlinedNode {
     pub name: String,
     pub region: String,
-    pub state: String,
+    pub state: Word<ShownState>,
     pub relay_address: Option<String>,
 }
 

@@ -1,9 +1,10 @@
 //! Checks a region drain against the state of the fleet, in order to refuse mistakes.
 
+use tradewind_engine::fleet::node_state::NodeState::{Gone, ShutDown, Silent};
 use tradewind_rules::schema::problems::closest;
 
 use super::document::FleetDocument;
-use super::document::nodes::{NodeEntry, RegionEntry};
+use super::document::nodes::{NodeEntry, RegionEntry, ShownState};
 
 /// The reason why a region drain was refused. Nothing was written.
 #[derive(Debug, thiserror::Error)]
@@ -75,8 +76,9 @@ impl RegionStates {
 
 fn has_ready_node(region: &RegionEntry, all_nodes: &[NodeEntry]) -> bool {
     let nodes = || all_nodes.iter().filter(|node| node.region == region.name);
-    let is_stopped =
-        |node: &&NodeEntry| matches!(node.state.as_str(), "gone" | "silent" | "shut_down");
+    let is_stopped = |node: &&NodeEntry| {
+        matches!(node.state.known(), Some(ShownState::Assessed(Gone | Silent | ShutDown)))
+    };
     let stopped = nodes().filter(is_stopped).count();
     let draining = nodes().filter(|node| !is_stopped(node) && node.draining);
 

@@ -9,9 +9,11 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tradewind_engine::traffic::overview::TargetStateKind;
 use tradewind_engine::traffic::timelines::TimelineSubject;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_proto::v1::GetFleetRequest;
+use tradewind_rules::word::Word;
 
 use super::document::FleetDocument;
 use super::document::nodes::NodeEntry;
@@ -22,8 +24,6 @@ use super::document::traffic::{Flow, History, TargetEntry};
 pub const MAX_LISTED: usize = 200;
 /// The largest `limit` that a reader may set.
 pub const MAX_LIMIT: u32 = 50_000;
-/// The names of the variants of `TargetState`.
-pub const TARGET_STATES: [&str; 5] = ["ok", "draining", "slow", "ejected", "unreachable"];
 const RULE_ORDERS: &[&str] = &["name", "requests", "failed", "refused", "rejected", "p99"];
 const NODE_ORDERS: &[&str] = &["name", "region", "state", "revision", "requests", "failed", "p99"];
 const TARGET_ORDERS: &[&str] = &["name", "region", "state", "requests", "failed", "p99"];
@@ -44,7 +44,7 @@ pub struct FleetSelection {
     /// Filters targets by region. An empty string selects the targets without a region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    pub state: String,
+    pub state: Word<TargetStateKind>,
     pub limit: u32,
 }
 
@@ -73,7 +73,7 @@ pub enum InvalidSelection {
     Sort(&'static [&'static str]),
     #[error("`period` must be 15m, 1h, 6h or 24h")]
     Period,
-    #[error("`state` must be one of {}", TARGET_STATES.join(", "))]
+    #[error("`state` must be one of {}", TargetStateKind::ALL.map(TargetStateKind::as_str).join(", "))]
     State,
     #[error("`rule`, `region`, `state` and `limit` apply only to the list of targets")]
     OnlyForTargets,
@@ -105,7 +105,7 @@ impl FleetSelection {
         if !self.period.is_empty() && self.period_steps().is_none() {
             return Err(InvalidSelection::Period);
         }
-        if !self.state.is_empty() && !TARGET_STATES.contains(&&*self.state) {
+        if !self.state.is_empty() && self.state.known().is_none() {
             return Err(InvalidSelection::State);
         }
         if self.limit > MAX_LIMIT {
@@ -146,7 +146,7 @@ impl FleetSelection {
         PERIODS.iter().find(|(name, _)| *name == self.period).map(|(_, steps)| *steps)
     }
 
-    pub(super) fn includes_target(&self, region: &str, state: &str) -> bool {
+    pub(super) fn includes_target(&self, region: &str, state: TargetStateKind) -> bool {
         self.region.as_ref().is_none_or(|wanted| wanted == region)
             && (self.state.is_empty() || self.state == state)
     }
@@ -227,7 +227,7 @@ impl FleetSelection {
     pub(super) fn first_nodes(&self, all: impl Iterator<Item = NodeEntry>) -> Vec<NodeEntry> {
         self.sort_and_limit(all, |node| match self.order() {
             "region" => SortKey::Text(&node.region),
-            "state" => SortKey::Text(&node.condition),
+            "state" => SortKey::Text(node.condition.as_str()),
             "revision" => SortKey::Number(node.revision.map(|revision| revision as f64)),
             "requests" => SortKey::Number(node.requests_per_second),
             "failed" => SortKey::Number(node.failed_share),
@@ -244,7 +244,7 @@ impl FleetSelection {
     ) -> Vec<(T, TargetEntry)> {
         self.sort_and_limit(all, |(_, target)| match self.order() {
             "region" => SortKey::Text(&target.region),
-            "state" => SortKey::Text(&target.state),
+            "state" => SortKey::Text(target.state.as_str()),
             "requests" => SortKey::Number(Some(target.requests_per_second)),
             "failed" => SortKey::Number(target.failed_share),
             "p99" => SortKey::Number(target.p99_ms),
@@ -280,6 +280,7 @@ impl From<GetFleetRequest> for FleetSelection {
     fn from(request: GetFleetRequest) -> FleetSelection {
         let GetFleetRequest { list, name, search, sort, period, rule, region, state, limit } =
             request;
+        let state = Word::parse(&state);
         FleetSelection { list, name, search, sort, period, rule, region, state, limit }
     }
 }
@@ -288,6 +289,7 @@ impl From<FleetSelection> for GetFleetRequest {
     fn from(selection: FleetSelection) -> GetFleetRequest {
         let FleetSelection { list, name, search, sort, period, rule, region, state, limit } =
             selection;
+        let state = state.to_string();
         GetFleetRequest { list, name, search, sort, period, rule, region, state, limit }
     }
 }

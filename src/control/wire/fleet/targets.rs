@@ -15,7 +15,7 @@ use tradewind_model::reports::traffic::{Attempts, share};
 use tradewind_model::rule::TargetAddress;
 
 use super::document::traffic::{
-    Flow, RegionFlow, RegionTargets, ReplicaEntry, TargetEntry, TargetUser,
+    Flow, RegionFlow, RegionTargets, ReplicaEntry, ReplicaState, TargetEntry, TargetUser,
 };
 use super::facts::FleetFacts;
 use super::stats::{connections, is_failing, quantile_ms, rate, rounded, rounded_ms};
@@ -48,7 +48,7 @@ impl<'a> ListedTargets<'a> {
 
         // Rank the targets: unreachable ones first, then faulty ones, then the busiest.
         let mut known: Vec<Known<'a>> = overview.targets.iter().collect();
-        known.retain(|(_, of)| selection.includes_target(&of.region, of.state.as_str()));
+        known.retain(|(_, of)| selection.includes_target(&of.region, of.state.kind()));
         known.sort_by_cached_key(|(address, of)| {
             let is_down = matches!(of.state, TargetState::Unreachable { .. });
             let is_fine = of.state <= TargetState::Draining && !faults.contains_key(address);
@@ -153,7 +153,7 @@ fn entries<'a>(
             failed_share: (attempts > 0).then(|| failed_share(of.attempts)),
             failing: is_failing(of.attempts.unsuccessful(), of.attempts.total()),
             p99_ms: quantile_ms(&latencies, 0.99),
-            state: of.state.as_str().to_owned(),
+            state: of.state.kind().into(),
             detail,
             fault: fault.map(|(text, _)| text.clone()),
             since: fault.and_then(|(_, since)| *since).map(|at| facts.wall_at(at)),
@@ -207,7 +207,10 @@ fn replicas(url: &str, facts: &FleetFacts<'_>) -> Vec<ReplicaEntry> {
     let rows = facts.traffic.replicas(url, facts.now).into_iter();
     let entries = rows.map(|(address, nodes)| ReplicaEntry {
         address: address.to_string(),
-        state: nodes.first().map_or("ok", |(_, fault)| fault.as_str()).to_owned(),
+        state: nodes
+            .first()
+            .map_or(ReplicaState::Used, |(_, fault)| ReplicaState::Unused(*fault))
+            .into(),
         unused_at: nodes.iter().map(|(node, _)| node.to_string()).collect(),
     });
     entries.collect()
@@ -237,7 +240,7 @@ pub(super) fn region_targets(overview: &Overview, seconds: f64) -> Vec<RegionTar
     let mut sums: BTreeMap<&str, (BTreeMap<&str, usize>, u64)> = BTreeMap::new();
     for target in overview.targets.values() {
         let (states, attempts) = sums.entry(&target.region).or_default();
-        *states.entry(target.state.as_str()).or_default() += 1;
+        *states.entry(target.state.kind().as_str()).or_default() += 1;
         *attempts += target.attempts.total();
     }
 

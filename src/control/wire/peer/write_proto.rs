@@ -1,6 +1,7 @@
 //! A write that a node forwards to an orchestrator, as protobuf and back.
 
 use tradewind_engine::commits::write::Intent;
+use tradewind_engine::commits::write::Outcome;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::{RuleId, Version, WriteId};
 use tradewind_model::ledger::head::Position;
@@ -50,7 +51,7 @@ pub fn read_apply(answer: &proto::ApplyRulesResponse) -> Result<ForwardedResult,
         .results
         .iter()
         .map(|one| {
-            let changed = one.outcome != "unchanged";
+            let changed = one.outcome != Outcome::Unchanged.as_str();
             Ok((field::rule_id(&one.id)?, field::version(one.version)?, changed))
         })
         .collect::<Result<_, _>>()?;

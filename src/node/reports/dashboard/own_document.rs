@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tradewind_control::wire::fleet::document::FleetDocument;
+use tradewind_control::wire::fleet::document::nodes::FeedSource;
 use tradewind_control::wire::fleet::document::nodes::NodeEntry;
-use tradewind_control::wire::fleet::facts::FeedSource;
+use tradewind_control::wire::fleet::document::nodes::ShownState::{self, Assessed};
 use tradewind_control::wire::fleet::facts::FleetFacts;
 use tradewind_control::wire::fleet::readiness::add_readiness;
 use tradewind_control::wire::fleet::rules::search_text;
@@ -16,6 +17,7 @@ use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::purges::response::DASHBOARD_PURGES;
 use tradewind_control::wire::purges::response::list_json;
+use tradewind_engine::fleet::node_state::NodeState;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::node_state::correct;
 use tradewind_engine::fleet::problem::Finding;
@@ -131,10 +133,10 @@ impl FleetPage {
         // Prepare the fields that all rows share.
         let heard: BTreeMap<&NodeId, Moment> =
             state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
-        let row = |name: &NodeId, region: &str, word: &str, detail: &str| NodeEntry {
+        let row = |name: &NodeId, region: &str, shown: ShownState, detail: &str| NodeEntry {
             name: name.to_string(),
             region: region.to_owned(),
-            state: word.to_owned(),
+            state: shown.into(),
             detail: detail.to_owned(),
             last_message_at: heard.get(name).map(|at| self.clock.wall_at(*at).0),
             relay_address: state.relay_address(name).map(|address| address.to_string()),
@@ -142,7 +144,7 @@ impl FleetPage {
         };
 
         let own = NodeEntry {
-            feed: Some(self.own_feed(view).as_str().to_owned()),
+            feed: Some(self.own_feed(view).into()),
             reported_links: Some((now, self.links(state))),
             draining: view.status.draining,
             revision: view.status.active.map(|active| active.revision.0),
@@ -156,11 +158,17 @@ impl FleetPage {
         let neighbours = state.neighbours.iter().map(|(name, known)| {
             if known.silent.is_some_and(|since| now.since(since) >= SILENCE_TIMEOUT) {
                 let next = "check that the node is running and reachable".to_owned();
-                let row = row(name, &known.region, "silent", "unreachable from this node");
+                let row = row(
+                    name,
+                    &known.region,
+                    Assessed(NodeState::Silent),
+                    "unreachable from this node",
+                );
                 return NodeEntry { needs_attention: true, next, ..row };
             }
             let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
-            row(name, &known.region, if is_heard { "live" } else { "unknown" }, "a neighbour")
+            let shown = if is_heard { Assessed(NodeState::Live) } else { ShownState::Unknown };
+            row(name, &known.region, shown, "a neighbour")
         });
 
         // The other nodes are known only from the orchestrator's last list.
@@ -168,10 +176,11 @@ impl FleetPage {
             let name = NodeId::parse(&node.name)?;
             let is_other = name != self.node && !state.neighbours.contains_key(&name);
             // Without an orchestrator, nothing reports whether such a node is running.
-            let (state, detail) = match node.state.as_str() {
-                "gone" => ("gone", "as last reported by the orchestrator"),
-                "shut_down" => ("shut_down", "as last reported by the orchestrator"),
-                _ => ("unknown", "not a direct neighbour of this node"),
+            let (state, detail) = match node.state.known() {
+                Some(stopped @ Assessed(NodeState::Gone | NodeState::ShutDown)) => {
+                    (stopped, "as last reported by the orchestrator")
+                }
+                _ => (ShownState::Unknown, "not a direct neighbour of this node"),
             };
             is_other.then(|| row(&name, &node.region, state, detail))
         });
@@ -240,13 +249,13 @@ fn hosts_in_maintenance(routes: &Routes) -> BTreeSet<String> {
     hosts
 }
 
-fn own_state(view: &NodeView) -> &'static str {
+fn own_state(view: &NodeView) -> ShownState {
     if view.status.draining {
-        "draining"
+        Assessed(NodeState::Draining)
     } else if view.is_provisional {
-        "provisional"
+        ShownState::Provisional
     } else {
-        "live"
+        Assessed(NodeState::Live)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_engine::fleet::node_state::{NodeState, Severity};
 use tradewind_model::text::plural::plural;
 
 use super::node_table::is_lost;
@@ -90,7 +91,7 @@ impl CheckArguments {
     fn failures(&self, fleet: &FleetStatus) -> usize {
         let wholes = fleet.problems.iter().filter(|it| it.part_of.is_none());
         wholes
-            .filter(|it| it.is_error() || self.fail_on_warning && it.severity == "warning")
+            .filter(|it| it.is_error() || self.fail_on_warning && it.severity == Severity::Warning)
             .count()
     }
 
@@ -101,32 +102,32 @@ impl CheckArguments {
         }
 
         let format = self.client.fleet.output;
-        let with_severity = |severity: &'static str| {
+        let with_severity = |severity: Severity| {
             fleet
                 .problems
                 .iter()
                 .filter(move |problem| problem.severity == severity && problem.part_of.is_none())
         };
-        let errors = with_severity("error").count();
+        let errors = with_severity(Severity::Error).count();
 
         if format != Format::Table {
             output::print(format, &document(&fleet), String::new)?;
         }
 
         // Print the errors now, ahead of the warnings, so that the worst problem comes first.
-        for problem in with_severity("error") {
+        for problem in with_severity(Severity::Error) {
             eprintln!("error: {}", problem_line(problem));
         }
 
         if format == Format::Table {
-            for warning in with_severity("warning") {
+            for warning in with_severity(Severity::Warning) {
                 say!("warning: {}", problem_line(warning));
             }
             match &self.rule {
                 _ if errors > 0 => {}
                 Some(id) => say!("rule {id} has no errors"),
                 None => {
-                    let warnings = with_severity("warning").count();
+                    let warnings = with_severity(Severity::Warning).count();
                     say!("{}", summary(&fleet.nodes, fleet.revision, warnings));
                 }
             }
@@ -263,9 +264,9 @@ fn document(fleet: &FleetStatus) -> Value {
 
 /// Formats a summary such as `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.
 fn summary(nodes: &[NodeStatus], revision: u64, warnings: usize) -> String {
-    let apart = [("draining", "draining"), ("shut_down", "shut down")];
+    let apart = [(NodeState::Draining, "draining"), (NodeState::ShutDown, "shut down")];
     let counts = apart.map(|(state, shown)| {
-        let count = nodes.iter().filter(|node| node.state == state).count();
+        let count = nodes.iter().filter(|node| node.state == state.as_str()).count();
         (count > 0).then(|| format!("{count} {shown}"))
     });
     let counts: Vec<String> = counts.into_iter().flatten().collect();

@@ -13,6 +13,7 @@ use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::nodes::Drained;
 use tradewind_control::wire::fleet::region_drain::RegionStates;
 use tradewind_control::wire::rules::readiness;
+use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::drain_rule_id;
 use tradewind_model::text::suggested_command::SuggestedCommand;
@@ -136,7 +137,8 @@ pub(super) async fn status(
     client: &OrchestratorClient,
     fleet: &FleetStatus,
 ) -> Result<Vec<DrainStatus>, CommandFailure> {
-    if !fleet.problems.iter().any(|problem| problem.kind.as_deref() == Some("region_drained")) {
+    let drained = Some(ProblemKind::RegionDrained.as_str());
+    if !fleet.problems.iter().any(|problem| problem.kind.as_deref() == drained) {
         return Ok(Vec::new());
     }
 

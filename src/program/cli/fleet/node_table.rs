@@ -1,6 +1,9 @@
 //! The nodes in `status`, as a table and as JSON.
 
 use serde_json::{Value, json};
+use tradewind_engine::fleet::node_state::NodeState::{
+    self, Draining, Gone, Live, ShutDown, Silent,
+};
 
 use crate::cli::suggestions::addressed;
 use crate::console::client::{NodeStatus, Report};
@@ -88,12 +91,13 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
 /// Whether the node is a member of a group and is silent or gone. For a group, losing a member is
 /// not a problem by itself.
 pub(super) fn is_lost(node: &NodeStatus) -> bool {
-    !node.group.is_empty() && node.fed_by.is_empty() && matches!(&*node.state, "gone" | "silent")
+    let is_missing = matches!(NodeState::parse(&node.state), Some(Gone | Silent));
+    !node.group.is_empty() && node.fed_by.is_empty() && is_missing
 }
 
 /// Whether `status` omits the node from the table of nodes, because the row of its group covers it.
 pub(super) fn is_summarised(node: &NodeStatus) -> bool {
-    let is_well = matches!(node.state.as_str(), "live" | "draining" | "shut_down");
+    let is_well = matches!(NodeState::parse(&node.state), Some(Live | Draining | ShutDown));
     !node.group.is_empty() && is_well || is_lost(node)
 }
 
@@ -107,7 +111,8 @@ fn state(node: &NodeStatus) -> String {
 
 /// Formats how long a node has lacked the newest revision. Shows a dash for a stopped node.
 fn behind(node: &NodeStatus) -> String {
-    let has_stopped = matches!(node.state.as_str(), "gone" | "shut_down") && node.fed_by.is_empty();
+    let has_stopped =
+        matches!(NodeState::parse(&node.state), Some(Gone | ShutDown)) && node.fed_by.is_empty();
     match node.behind_ms {
         ms if ms == 0 || has_stopped => "-".to_owned(),
         ms @ ..10_000 => format!("{ms} ms"),

@@ -3,6 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 use tradewind_control::wire::peer::json::status::StatusDocument;
+use tradewind_model::protocol::follow::FeedState;
 
 use super::node_status;
 use super::node_table::{self, is_summarised};
@@ -42,7 +43,7 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), CommandFai
 
         // If the node follows no orchestrator, also show what it knows about the fleet, because
         // there is no other source for that.
-        let follows_orchestrator = status.not_following.is_none() && status.feed != "lost";
+        let follows_orchestrator = status.not_following.is_none() && status.feed != FeedState::Lost;
         let known = if follows_orchestrator {
             None
         } else {

@@ -4,11 +4,11 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
 use tradewind_control::wire::fleet::document::traffic::TargetEntry;
-use tradewind_control::wire::fleet::selection::{
-    FleetList, FleetSelection, MAX_LIMIT, TARGET_STATES,
-};
+use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection, MAX_LIMIT};
 use tradewind_engine::fleet::problem::named;
+use tradewind_engine::traffic::overview::TargetStateKind;
 use tradewind_model::text::plural::plural;
+use tradewind_rules::word::Word;
 
 use super::document::DocumentSource;
 use super::stats::{connection_table, millis, number, percent};
@@ -20,7 +20,8 @@ use crate::console::output;
 use crate::console::propagation::span;
 
 /// The dashboard's names for two target states, as `(alias, state)`.
-const STATE_ALIASES: [(&str, &str); 2] = [("healthy", "ok"), ("down", "unreachable")];
+const STATE_ALIASES: [(&str, TargetStateKind); 2] =
+    [("healthy", TargetStateKind::Used), ("down", TargetStateKind::Unreachable)];
 
 #[derive(Debug, Args)]
 pub(crate) struct TargetsArguments {
@@ -32,7 +33,7 @@ pub(crate) struct TargetsArguments {
     region: Option<String>,
     /// Show only targets in this state; healthy means ok, and down means unreachable
     #[arg(long, value_parser = state_parser())]
-    state: Option<String>,
+    state: Option<Word<TargetStateKind>>,
     /// List each address of targets that resolve to several addresses
     #[arg(long)]
     replicas: bool,
@@ -40,11 +41,12 @@ pub(crate) struct TargetsArguments {
     client: ClientArguments,
 }
 
-fn state_parser() -> impl TypedValueParser<Value = String> {
-    let words = TARGET_STATES.into_iter().chain(STATE_ALIASES.map(|(alias, _)| alias));
+fn state_parser() -> impl TypedValueParser<Value = Word<TargetStateKind>> {
+    let states = TargetStateKind::ALL.map(TargetStateKind::as_str);
+    let words = states.into_iter().chain(STATE_ALIASES.map(|(alias, _)| alias));
     PossibleValuesParser::new(words).map(|word| {
         let meant = STATE_ALIASES.iter().find(|(alias, _)| *alias == word);
-        meant.map_or(word, |(_, state)| (*state).to_owned())
+        meant.map_or_else(|| Word::parse(&word), |(_, state)| Word::Known(*state))
     })
 }
 
@@ -87,7 +89,7 @@ fn text(list: &FleetList) -> String {
         vec![
             target.url.clone(),
             target.region.clone(),
-            target.state.clone(),
+            target.state.to_string(),
             replicas_in_use(target),
             number(Some(target.requests_per_second)),
             percent(target.failed_share),
@@ -152,7 +154,7 @@ fn replica_table(list: &FleetList) -> String {
             rows.push(vec![
                 target.url.clone(),
                 replica.address.clone(),
-                replica.state.clone(),
+                replica.state.to_string(),
                 nodes,
             ]);
         }

@@ -7,6 +7,7 @@ use serde_json::json;
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::traffic::{TargetEntry, TrafficStats};
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
+use tradewind_engine::traffic::overview::TargetStateKind;
 use tradewind_model::reports::cache_traffic::CacheResult;
 
 use super::document::DocumentSource;
@@ -176,13 +177,18 @@ fn region_rows(document: &FleetDocument) -> Vec<Vec<String>> {
 fn target_rows(document: &FleetDocument) -> Vec<Vec<String>> {
     let mut targets: Vec<&TargetEntry> = document.targets.iter().collect();
     let rate = |of: &TargetEntry| of.requests_per_second;
-    targets.sort_by(|a, b| {
-        (a.state == "ok").cmp(&(b.state == "ok")).then(rate(b).total_cmp(&rate(a)))
-    });
+    let is_well = |target: &TargetEntry| target.state == TargetStateKind::Used;
+    targets.sort_by(|a, b| is_well(a).cmp(&is_well(b)).then(rate(b).total_cmp(&rate(a))));
 
     let rows = targets.into_iter().take(MAX_ROWS).map(|target| {
         let TargetEntry { url, region, state, detail, .. } = target;
-        vec![url.clone(), region.clone(), number(Some(rate(target))), state.clone(), detail.clone()]
+        vec![
+            url.clone(),
+            region.clone(),
+            number(Some(rate(target))),
+            state.to_string(),
+            detail.clone(),
+        ]
     });
     rows.collect()
 }

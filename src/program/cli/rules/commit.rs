@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_engine::commits::write::Outcome;
 use tradewind_model::moment::millis;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::quantity::parse_duration;
@@ -139,11 +140,13 @@ fn say_applied(applied: &AppliedCommit, dry_run: bool) {
         let to = rule.version;
         let ended = if rule.ended_rollout { "; this ends the rule's rollout" } else { "" };
 
-        match rule.outcome.as_str() {
-            "unchanged" => say!("{id:longest$}   v{to}   unchanged"),
-            "retired" if dry_run => say!("{id:longest$}   {from} -> v{to}   would be deleted"),
+        match rule.outcome.known() {
+            Some(Outcome::Unchanged) => say!("{id:longest$}   v{to}   unchanged"),
+            Some(Outcome::Retired) if dry_run => {
+                say!("{id:longest$}   {from} -> v{to}   would be deleted")
+            }
             _ if dry_run => say!("{id:longest$}   {from} -> v{to}   would be accepted"),
-            "retired" => {
+            Some(Outcome::Retired) => {
                 say!("{id:longest$}   {from} -> v{to}   revision {revision}   retired{ended}")
             }
             _ => say!("{id:longest$}   {from} -> v{to}   revision {revision}   accepted{ended}"),

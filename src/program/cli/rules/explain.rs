@@ -10,7 +10,7 @@ use tradewind_model::reports::relay_problem::RelayName;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::combined_settings::Setting;
 use tradewind_rules::wire::explanation::{
-    ExplanationDocument, RelayProblemEntry, StepEntry, TargetEntry, VerdictEntry,
+    ExplanationDocument, RelayProblemEntry, StepEntry, StepResult, TargetEntry, VerdictEntry,
 };
 
 use super::arguments::ExplainArguments;
@@ -50,16 +50,12 @@ pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), CommandFailu
 
     let status = read(&node.node_status().await?)?;
     let explained: ExplanationDocument = read(&json)?;
-    let verdict = read(&json["verdict"])?;
-    output::print(format, &json, || text(&explained, &verdict, &status))
+    output::print(format, &json, || text(&explained, &status))
 }
 
 /// Formats an explanation as paragraphs. `status` is the status of the node that answered.
-fn text(
-    explained: &ExplanationDocument,
-    verdict: &VerdictEntry,
-    status: &StatusDocument,
-) -> String {
+fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
+    let verdict = &explained.verdict;
     let mut paragraphs = vec![verdict_text(verdict), steps_text(&explained.steps)];
 
     let targets = explained.targets.as_deref().unwrap_or_default();
@@ -95,7 +91,7 @@ fn verdict_text(verdict: &VerdictEntry) -> String {
 /// Formats the steps of the request as a table, without the skipped ones. It does not use
 /// `output::table`, which would truncate the results on a terminal.
 fn steps_text(steps: &[StepEntry]) -> String {
-    let applying = steps.iter().filter(|step| step.result != "skipped");
+    let applying = steps.iter().filter(|step| step.result != StepResult::Skipped);
     let rows = applying.map(|step| [step.phase.clone(), source(step), or_dash(Some(&step.text))]);
     let rows: Vec<[String; 3]> =
         std::iter::once(["PHASE", "FROM", "RESULT"].map(str::to_owned)).chain(rows).collect();
@@ -141,7 +137,7 @@ fn site_settings(explained: &ExplanationDocument) -> Vec<String> {
 /// node rejects.
 fn other_remarks(explained: &ExplanationDocument, status: &StatusDocument) -> Vec<String> {
     let mut lines = Vec::new();
-    for step in explained.steps.iter().filter(|step| step.result == "skipped") {
+    for step in explained.steps.iter().filter(|step| step.result == StepResult::Skipped) {
         lines.push(format!("skipped {} of {}: {}", step.phase, source(step), step.text));
     }
 
@@ -263,7 +259,7 @@ fn relay_rows(target: &TargetEntry) -> Vec<Vec<String>> {
     let relays = target.relay_nodes.iter().flatten().map(|relay| {
         let name = RelayName { node: or_dash(Some(&relay.node)), address: relay.address.clone() };
         let fails = if relay.target_fails { ", target fails" } else { "" };
-        row(format!("    {name}"), relay.state.clone() + fails, String::new())
+        row(format!("    {name}"), format!("{}{fails}", relay.state), String::new())
     });
 
     std::iter::once(row(format!("  over {}", plural(count, "relay")), state, waited))
@@ -283,8 +279,8 @@ mod tests {
 
     fn shown(verdict: &Value) -> String {
         let target = json!({ "url": "http://a:80", "share": 1.0, "state": "ready", "unknown": 1 });
-        let response = json!({ "rule": "shop", "targets": [target] });
-        text(&read(&response).unwrap(), &read(verdict).unwrap(), &StatusDocument::default())
+        let response = json!({ "rule": "shop", "verdict": verdict, "targets": [target] });
+        text(&read(&response).unwrap(), &StatusDocument::default())
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::changes::VersionChange;
+use tradewind_engine::commits::history_entry::HistoryKind;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::HISTORY;
 use tradewind_model::moment::millis;
@@ -57,7 +58,7 @@ fn version_row(rule: &FetchedRule) -> Vec<String> {
     vec![
         format!("v{}", rule.version),
         rule.revision.to_string(),
-        rule.kind.clone(),
+        rule.kind.to_string(),
         output::time(rule.changed_ms),
         author,
         subject(&rule.message),
@@ -254,10 +255,11 @@ fn rollback(
 /// numbers to different edits.
 fn restore_conflict(id: RuleId, versions: &[FetchedRule]) -> Result<ClientWrite, CommandFailure> {
     let current = versions.iter().find(|one| was_active(one)).map(|one| &one.data);
-    let since_last_write =
-        versions.iter().take_while(|one| !matches!(&*one.kind, "written" | "retired"));
-    let mut lost =
-        since_last_write.filter(|one| one.kind == "conflict" && Some(&one.data) != current);
+    let since_last_write = versions.iter().take_while(|one| {
+        !matches!(one.kind.known(), Some(HistoryKind::Written | HistoryKind::Retired))
+    });
+    let mut lost = since_last_write
+        .filter(|one| one.kind == HistoryKind::Conflict && Some(&one.data) != current);
 
     let Some(lost) = lost.find(|one| one.data.is_some() || one.retired) else {
         let cause = format!("rule {id} has had no conflicts since its last update");
@@ -315,7 +317,7 @@ pub(super) fn newest_data(rule: &FetchedRule) -> Option<&Bytes> {
 /// Whether a version was ever active. This excludes overrides that lost a conflict, and versions
 /// that a recovery discarded.
 fn was_active(version: &FetchedRule) -> bool {
-    !matches!(version.kind.as_str(), "conflict" | "orphaned" | "archived")
+    !version.kind.known().is_some_and(HistoryKind::is_discarded)
 }
 
 /// Returns the newest matching version, preferring versions that were active.
@@ -349,7 +351,7 @@ pub(super) fn stored_rule_json(rule: &FetchedRule) -> Value {
         value["retired"] = Value::Bool(true);
     }
     let words = [
-        ("kind", &rule.kind),
+        ("kind", rule.kind.as_str()),
         ("node", &rule.node),
         ("author", &rule.author),
         ("message", &rule.message),
@@ -377,6 +379,7 @@ mod tests {
 
     use tradewind_model::moment::WallTime;
     use tradewind_model::rule::rollout::{Rollout, Scope, Unclear};
+    use tradewind_rules::word::Word;
 
     use super::*;
 
@@ -389,7 +392,7 @@ mod tests {
             created_ms: 0,
             changed_ms: 0,
             retired: data.is_none(),
-            kind: kind.to_string(),
+            kind: Word::parse(kind),
             node: String::new(),
             author: String::new(),
             message: String::new(),

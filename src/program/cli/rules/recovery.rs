@@ -157,11 +157,10 @@ fn found_text(found: &Recovery) -> String {
     let mut text = output::table(&["NODE", "RULES", "STATE"], rows.collect());
 
     if !found.changes.is_empty() {
-        let rows = found
-            .changes
-            .iter()
-            .take(MAX_LISTED_CHANGES)
-            .map(|rule| vec![rule.id.clone(), format!("v{}", rule.version), rule.kind.clone()]);
+        let rows =
+            found.changes.iter().take(MAX_LISTED_CHANGES).map(|rule| {
+                vec![rule.id.clone(), format!("v{}", rule.version), rule.kind.to_string()]
+            });
         text.push_str("\n\n");
         text.push_str(&output::table(&["RULE", "VERSION", "CHANGE"], rows.collect()));
     }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tradewind_model::rule::rollout::RolloutState;
 use tradewind_model::text::plural::plural;
 
 use super::rollout_stats::rollout_json;
@@ -51,15 +52,16 @@ pub(super) async fn wait(
 
         // Return if the rollout has ended.
         let value = rollout_json(&rollout);
-        match rollout.state.as_str() {
-            "running" | "paused" => {}
-            "completed" => {
+        match RolloutState::parse(&rollout.state) {
+            Some(RolloutState::Running | RolloutState::Paused) => {}
+            Some(RolloutState::Completed) => {
                 if format == Format::Table {
                     say!("rollout {id}   completed");
                 }
                 return (value, Ok(()));
             }
-            state => {
+            _ => {
+                let state = &rollout.state;
                 let failure = CommandFailure::not_met(format!("the rollout {id} was {state}"));
                 return (value, Err(failure.evidence(rollout.detail).next(next)));
             }

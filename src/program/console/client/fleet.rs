@@ -8,6 +8,7 @@ use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::groups_proto::GroupRow;
+use tradewind_engine::fleet::node_state::Severity;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::NodeStatus;
@@ -174,7 +175,7 @@ impl FleetStatus {
         let nodes = document.nodes.into_iter().map(|one| NodeStatus {
             node: one.name,
             region: one.region,
-            state: one.state,
+            state: one.state.to_string(),
             detail: one.detail,
             next: one.next,
             program_version: one.program_version,
@@ -195,14 +196,14 @@ impl FleetStatus {
         // Warn if the view is outdated, or covers only the node and its neighbours.
         let age_ms = document.age_ms;
         let outdated = (age_ms > OUTDATED_MS).then(|| ProblemEntry {
-            severity: "warning".to_owned(),
+            severity: Severity::Warning.into(),
             kind: Some("outdated_view".to_owned()),
             text: format!("this node's fleet state is stale ({} s old)", age_ms / 1_000),
             next: Some("run the command again, or query an orchestrator".to_owned()),
             ..ProblemEntry::default()
         });
         let detached = document.detached.map(|why| ProblemEntry {
-            severity: "warning".to_owned(),
+            severity: Severity::Warning.into(),
             kind: Some("no_orchestrator".to_owned()),
             text: format!("showing only this node and its neighbours: {why}"),
             ..ProblemEntry::default()

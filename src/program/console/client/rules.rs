@@ -5,6 +5,8 @@ use serde::Serialize;
 use tonic::Streaming;
 use tradewind_control::wire::fleet::document::changes::VersionChange;
 use tradewind_control::wire::grpc_status::was_not_sent;
+use tradewind_engine::commits::history_entry::HistoryKind;
+use tradewind_engine::commits::write::Outcome;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::rule::rollout::Rollout;
@@ -15,6 +17,7 @@ use tradewind_proto::v1::rule_write;
 use tradewind_rules::wire::document::{
     ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };
+use tradewind_rules::word::Word;
 
 use super::encoded_page::{PageEntry, RuleQuery};
 use super::{OrchestratorClient, all_pages, position};
@@ -67,7 +70,7 @@ pub(crate) struct AppliedRule {
     pub(crate) id: String,
     pub(crate) version: u64,
     pub(crate) previous_version: u64,
-    pub(crate) outcome: String,
+    pub(crate) outcome: Word<Outcome>,
     /// Whether this write has ended a rollout of the rule.
     pub(crate) ended_rollout: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -86,7 +89,7 @@ pub(crate) struct FetchedRule {
     pub(crate) retired: bool,
     /// How the version came about, such as `written` or `conflict`. Only set for an entry of the
     /// rule's history.
-    pub(crate) kind: String,
+    pub(crate) kind: Word<HistoryKind>,
     /// The node at which the version was written without an orchestrator (an override). Only set
     /// for an entry of the rule's history.
     pub(crate) node: String,
@@ -448,7 +451,7 @@ impl From<proto::RuleResult> for AppliedRule {
             id: one.id,
             version: one.version,
             previous_version: one.previous_version,
-            outcome: one.outcome,
+            outcome: Word::parse(&one.outcome),
             ended_rollout: one.ended_rollout,
             warnings: one.warnings,
         }
@@ -457,6 +460,7 @@ impl From<proto::RuleResult> for AppliedRule {
 
 pub(super) fn historic(one: proto::HistoricRule) -> Option<FetchedRule> {
     let proto::HistoricRule { kind, node, author, message, .. } = one;
+    let kind = Word::parse(&kind);
     one.rule.map(|rule| FetchedRule { kind, node, author, message, ..stored(rule) })
 }
 
@@ -478,7 +482,7 @@ fn stored(rule: proto::StoredRule) -> FetchedRule {
         created_ms: rule.created_ms,
         changed_ms: rule.changed_ms,
         retired: rule.retired,
-        kind: String::new(),
+        kind: Word::default(),
         node: String::new(),
         author: String::new(),
         message: String::new(),

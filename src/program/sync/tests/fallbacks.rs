@@ -2,6 +2,7 @@
 
 use tradewind_import::input_state::InputState;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::word::Word;
 
 use super::*;
 use crate::sync::inherited::{InheritedRules, WantedRule};
@@ -42,7 +43,7 @@ fn stored((id, data): (&RuleId, &Bytes)) -> FetchedRule {
         created_ms: 0,
         changed_ms: 0,
         retired: false,
-        kind: String::new(),
+        kind: Word::default(),
         node: String::new(),
         author: String::new(),
         message: String::new(),

@@ -15,8 +15,9 @@ use tradewind_routing::cache::freshness::Freshness;
 use tradewind_routing::cache::terms::CacheRequest;
 use tradewind_routing::cache::vary::{Variant, api_key_names};
 use tradewind_rules::filters::{AuthMethod, FilterSource, ReceivedRequest};
+use tradewind_rules::wire::explanation::StepResult;
 
-use super::explanation::{Flow, StepResult, Trace};
+use super::explanation::{Flow, Trace};
 use super::parents;
 use super::routed::{ExplainingNode, RoutedRequest};
 use crate::cache::bypass::Bypass;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use http::header::{HeaderName, HeaderValue};
 use tradewind_rules::filters::delegation::{Delegation, DispatchKey, Trigger};
 use tradewind_rules::filters::{ReceivedRequest, TemplateHeaders};
+use tradewind_rules::wire::explanation::StepResult;
 
-use super::explanation::{ExplainedStep, RequestVerdict, StepResult, Trace};
+use super::explanation::{ExplainedStep, RequestVerdict, Trace};
 use super::routed::RoutedRequest;
 use crate::phases::delegation::{NO_INTERNAL_RULE, cell_of};
 use crate::routes::active::ActiveRoute;

@@ -3,6 +3,7 @@
 use http::header::LOCATION;
 use http::{Response, StatusCode};
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_rules::wire::explanation::StepResult;
 
 use super::targets::ExplainedTarget;
 use crate::exchange::body::response::ProxyBody;
@@ -58,21 +59,6 @@ pub(crate) struct StepOwner {
     pub(crate) id: RuleId,
     /// The kind of owner: `rule` or `site`.
     pub(crate) noun: &'static str,
-}
-
-/// What a step does with the request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StepResult {
-    /// The request continues.
-    Passes,
-    /// The result depends on something that is not checked, such as a password.
-    Depends,
-    /// The request ends with an error.
-    Refuses,
-    /// The node answers the request itself.
-    Responds,
-    /// The request does not meet the `when` of the filter.
-    Skipped,
 }
 
 /// The outcome of an explained request.

@@ -5,7 +5,7 @@ use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
 use tradewind_rules::wire::explanation::{ExplanationDocument, OtherRule, StepEntry, VerdictEntry};
 
-use crate::phases::explain::explanation::{ExplainedStep, Explanation, StepResult};
+use crate::phases::explain::explanation::{ExplainedStep, Explanation};
 
 /// Converts an explanation to its JSON document. `level` looks up the data of a rule or site,
 /// without its passwords.
@@ -28,14 +28,14 @@ pub fn explanation_document(
         protected_by: found.protecting.iter().map(RuleId::to_string).collect(),
         settings: settings(found, level),
         steps: found.trace.steps.iter().map(step_entry).collect(),
-        verdict: Some(VerdictEntry {
+        verdict: VerdictEntry {
             text: found.summary(),
             status,
             forwarded: verdict.is_forwarded(),
             from: verdict.step.from.as_ref().map(|owner| owner.id.to_string()),
             assumes: found.trace.assumptions.clone(),
             next: verdict.next.clone(),
-        }),
+        },
         notes: found.trace.notes.clone(),
         ..ExplanationDocument::default()
     };
@@ -55,18 +55,11 @@ pub fn explanation_document(
 }
 
 fn step_entry(step: &ExplainedStep) -> StepEntry {
-    let result = match step.result {
-        StepResult::Passes => "passes",
-        StepResult::Depends => "depends",
-        StepResult::Refuses => "refuses",
-        StepResult::Responds => "responds",
-        StepResult::Skipped => "skipped",
-    };
     StepEntry {
         phase: step.phase.to_owned(),
         from: step.from.as_ref().map(|owner| owner.id.to_string()),
         from_kind: step.from.as_ref().map(|owner| owner.noun.to_owned()),
-        result: result.to_owned(),
+        result: step.result.into(),
         text: step.text.clone(),
     }
 }

@@ -7,8 +7,9 @@ use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::{
     AuthMethod, FilterSource, ReceivedRequest, TokenLocation, access_reason,
 };
+use tradewind_rules::wire::explanation::StepResult;
 
-use super::explanation::{ExplainedStep, Flow, RequestVerdict, StepResult, Trace};
+use super::explanation::{ExplainedStep, Flow, RequestVerdict, Trace};
 use super::routed::RoutedRequest;
 use super::targets;
 use crate::exchange::reply::LocalReply;

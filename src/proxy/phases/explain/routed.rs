@@ -14,8 +14,9 @@ use tradewind_rules::filters;
 use tradewind_rules::filters::{
     ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text,
 };
+use tradewind_rules::wire::explanation::StepResult;
 
-use super::explanation::{ExplainedStep, StepResult, Trace};
+use super::explanation::{ExplainedStep, Trace};
 use super::request::DescribedHeaders;
 use crate::cache::store::CacheStore;
 use crate::exchange::url::RequestUrl;

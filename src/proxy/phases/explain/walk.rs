@@ -16,10 +16,9 @@ use tradewind_routing::matching::protection::evidence;
 use tradewind_routing::matching::protection::evidence::MatchEvidence;
 use tradewind_routing::matching::rejected::{is_for_host, rejected};
 use tradewind_rules::filters::condition_text;
+use tradewind_rules::wire::explanation::StepResult;
 
-use super::explanation::{
-    ExplainedStep, Explanation, Flow, RequestVerdict, StepResult, TARGETS, Trace,
-};
+use super::explanation::{ExplainedStep, Explanation, Flow, RequestVerdict, TARGETS, Trace};
 use super::request::{match_input, port_of, url_of};
 use super::routed::{ExplainingNode, RoutedRequest};
 use super::targets::{self, ExplainedTarget};

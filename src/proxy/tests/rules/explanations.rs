@@ -12,8 +12,9 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::wire::explanation::StepResult;
 
-use crate::phases::explain::explanation::{Explanation, StepResult};
+use crate::phases::explain::explanation::Explanation;
 use crate::phases::explain::request::ClientAddress;
 use crate::phases::explain::{ExplainingNode, explain};
 use crate::phases::rate_limit::limiter::RateLimiter;

@@ -2,6 +2,8 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_model::rule::rollout::RolloutState;
+use tradewind_rules::word::Word;
 
 /// A commit.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -45,7 +47,7 @@ pub struct RolloutEntry {
     pub id: String,
     pub rules: Vec<String>,
     pub rules_total: usize,
-    pub state: String,
+    pub state: Word<RolloutState>,
     pub stage: Option<String>,
     pub stage_number: usize,
     pub stages: usize,

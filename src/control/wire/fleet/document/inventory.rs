@@ -2,16 +2,21 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_engine::problems::certificate_states::CertificateState;
+use tradewind_engine::problems::relay_states::RelayCondition;
+use tradewind_engine::problems::sync_sources::SourceState;
+use tradewind_model::protocol::sync_source::SourceKind;
+use tradewind_rules::word::Word;
 
 /// A `sync` process and the rules that it manages under its prefix.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SyncEntry {
-    pub kind: String,
+    pub kind: Word<SourceKind>,
     pub name: String,
     pub prefix: String,
     pub rules: usize,
-    pub state: String,
+    pub state: Word<SourceState>,
     pub detail: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_heard_at: Option<u64>,
@@ -22,7 +27,7 @@ pub struct SyncEntry {
 #[serde(default, rename_all = "camelCase")]
 pub struct CertificateEntry {
     pub name: String,
-    pub state: String,
+    pub state: Word<CertificateState>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,6 +47,6 @@ pub struct RelayEntry {
     pub node: String,
     pub region: String,
     pub address: String,
-    pub state: String,
+    pub state: Word<RelayCondition>,
     pub detail: String,
 }

@@ -6,8 +6,12 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tradewind_engine::fleet::node_state::NodeState;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::NodeLinks;
+use tradewind_model::words;
+use tradewind_model::words::Words;
+use tradewind_rules::word::Word;
 
 use super::traffic::TrafficStats;
 
@@ -17,7 +21,7 @@ use super::traffic::TrafficStats;
 pub struct NodeEntry {
     pub name: String,
     pub region: String,
-    pub state: String,
+    pub state: Word<ShownState>,
     pub draining: bool,
     pub detail: String,
     pub next: String,
@@ -43,9 +47,9 @@ pub struct NodeEntry {
     pub failing: bool,
     /// `fed` if the node gets updates from neighbours instead of its stream, `lost` for a missing
     /// group node, and otherwise the same as `state`.
-    pub condition: String,
+    pub condition: Word<ShownState>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub feed: Option<String>,
+    pub feed: Option<Word<FeedSource>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arrival: Option<Arrival>,
     /// Present only in small regions, where the dashboard draws each node.
@@ -63,6 +67,51 @@ pub struct NodeEntry {
     /// What `neighbours` and `links` are made from, and when the node reported it.
     #[serde(skip)]
     pub reported_links: Option<(Moment, Arc<NodeLinks>)>,
+}
+
+/// The `state` or the `condition` of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShownState {
+    Assessed(NodeState),
+    /// The node that serves the document is provisional.
+    Provisional,
+    /// The node that serves the document has no orchestrator, and no news of this node.
+    Unknown,
+    /// The node gets updates from neighbours instead of its stream. Only a `condition`.
+    Fed,
+    /// The node belongs to a group, and is silent or gone. Only a `condition`.
+    Lost,
+}
+
+impl Words for ShownState {
+    fn as_str(self) -> &'static str {
+        match self {
+            ShownState::Assessed(state) => state.as_str(),
+            ShownState::Provisional => "provisional",
+            ShownState::Unknown => "unknown",
+            ShownState::Fed => "fed",
+            ShownState::Lost => "lost",
+        }
+    }
+
+    fn parse(word: &str) -> Option<ShownState> {
+        let assessed = NodeState::ALL.map(ShownState::Assessed);
+        let others =
+            [ShownState::Provisional, ShownState::Unknown, ShownState::Fed, ShownState::Lost];
+        assessed.into_iter().chain(others).find(|state| state.as_str() == word)
+    }
+}
+
+words! {
+    /// The source from which a node receives new rules.
+    pub enum FeedSource {
+        /// The node follows an orchestrator's stream.
+        Stream = "stream",
+        /// The node receives rules from other nodes, because its stream lags or has failed.
+        Neighbour = "neighbour",
+        /// The node receives no new rules.
+        None = "none",
+    }
 }
 
 /// A node's addresses.
@@ -115,7 +164,7 @@ pub struct NeighbourEntry {
     pub kind: String,
     pub rtt_ms: Option<f64>,
     pub region: Option<String>,
-    pub condition: Option<String>,
+    pub condition: Option<Word<ShownState>>,
 }
 
 /// The latency from a node to one target.

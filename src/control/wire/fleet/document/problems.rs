@@ -3,12 +3,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{ClauseRole, Finding, Urgency};
 use tradewind_engine::problems::assessment::presentation::headline;
 use tradewind_model::moment::Moment;
-use tradewind_proto::codecs::AsIs;
+use tradewind_proto::codecs::{AsIs, EmptyIsNone};
 use tradewind_proto::convert::Field;
 use tradewind_proto::{codecs, message, v1 as proto};
+use tradewind_rules::word::Word;
 
 /// The maximum number of rules, and of nodes, that a problem lists.
 const MAX_LISTED: usize = 1_000;
@@ -17,7 +19,7 @@ const MAX_LISTED: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProblemEntry {
-    pub severity: String,
+    pub severity: Word<Severity>,
     pub kind: Option<String>,
     pub text: String,
     pub next: Option<String>,
@@ -63,7 +65,7 @@ pub struct ProblemEntry {
     pub silence: Option<Silence>,
     /// `high` pages the on-call engineer, `low` can wait, and `muted` is never posted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub urgency: Option<String>,
+    pub urgency: Option<Word<Urgency>>,
     /// What is affected, unless `title` already says so.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
@@ -104,7 +106,7 @@ pub struct Silence {
 }
 
 message!(ProblemEntry as proto::Problem {
-    severity = AsIs,
+    severity,
     kind = IfGiven,
     text = AsIs,
     next = IfGiven,
@@ -125,7 +127,7 @@ message!(ProblemEntry as proto::Problem {
     recurrences = AsIs,
     first_seen: first_seen_ms = IfGiven,
     ended: ended_ms = IfGiven,
-    urgency = IfGiven,
+    urgency = EmptyIsNone,
     subject = IfGiven,
     title = IfGiven,
     what = IfGiven,
@@ -170,7 +172,7 @@ impl ProblemEntry {
         };
 
         ProblemEntry {
-            urgency: Some(found.urgency.as_str().to_owned()),
+            urgency: Some(found.urgency.into()),
             subject,
             title: title.or_else(|| Some(found.what.clone())),
             what: Some(found.what.clone()),
@@ -179,7 +181,7 @@ impl ProblemEntry {
             causes: clauses(&[ClauseRole::Commit, ClauseRole::Cause]),
             host: found.host.clone(),
             part_of: found.part_of.clone(),
-            severity: found.severity.as_str().to_owned(),
+            severity: found.severity.into(),
             kind: Some(found.kind.as_str().to_owned()),
             text: found.text(),
             next: Some(found.next.clone()),
@@ -204,13 +206,13 @@ impl ProblemEntry {
     }
 
     pub fn is_error(&self) -> bool {
-        self.severity == "error"
+        self.severity == Severity::Error
     }
 
     /// Whether the problem has a high urgency. An entry in a stored journal may lack the urgency,
     /// and is then urgent if it is an error.
     pub fn is_urgent(&self) -> bool {
-        self.urgency.as_deref().map_or(self.is_error(), |it| it == Urgency::High.as_str())
+        self.urgency.as_ref().map_or(self.is_error(), |it| *it == Urgency::High)
     }
 
     pub fn concerns_rule(&self, id: &str) -> bool {
@@ -219,7 +221,7 @@ impl ProblemEntry {
 
     /// The text and the next step of a notice, on one line.
     pub fn notice(&self) -> Option<String> {
-        (self.severity == "notice").then(|| match self.next.as_deref() {
+        (self.severity == Severity::Notice).then(|| match self.next.as_deref() {
             None | Some("") => self.text.clone(),
             Some(next) => format!("{}; next: {next}", self.text),
         })

@@ -2,6 +2,8 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_engine::problems::certificate_states::CertificateState;
+use tradewind_rules::word::Word;
 
 use super::events::RecentEvents;
 use super::traffic::{PassedConnections, TrafficStats};
@@ -137,7 +139,7 @@ pub struct RedirectEntry {
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Tls {
-    pub state: String,
+    pub state: Word<CertificateState>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
 }

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_engine::traffic::overview::TargetStateKind;
+use tradewind_model::reports::fault_locations::ReplicaFault;
+use tradewind_model::words::Words;
+use tradewind_rules::word::Word;
 
 /// Recent request stats for the fleet, a region or a rule.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -48,7 +52,7 @@ pub struct TargetEntry {
     pub failing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_ms: Option<f64>,
-    pub state: String,
+    pub state: Word<TargetStateKind>,
     pub detail: String,
     /// The fault that `tradewind check` reports for the target, and when it began.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -101,9 +105,30 @@ pub struct PassedConnections {
 pub struct ReplicaEntry {
     pub address: String,
     /// `ok`, `down`, `ejected` or `out_of_service`.
-    pub state: String,
+    pub state: Word<ReplicaState>,
     /// The nodes that do not use it.
     pub unused_at: Vec<String>,
+}
+
+/// Whether the nodes use one address of a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaState {
+    Used,
+    Unused(ReplicaFault),
+}
+
+impl Words for ReplicaState {
+    fn as_str(self) -> &'static str {
+        match self {
+            ReplicaState::Used => "ok",
+            ReplicaState::Unused(fault) => fault.as_str(),
+        }
+    }
+
+    fn parse(word: &str) -> Option<ReplicaState> {
+        let unused = ReplicaFault::ALL.map(ReplicaState::Unused);
+        unused.into_iter().chain([ReplicaState::Used]).find(|state| state.as_str() == word)
+    }
 }
 
 /// A rule that uses a target, and the requests that it sends there.

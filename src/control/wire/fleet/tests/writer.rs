@@ -23,6 +23,7 @@ use tradewind_model::reports::traffic::{
 };
 use tradewind_model::samples::{first_traffic, rule_traffic};
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::word::Word;
 
 use super::*;
 use crate::wire::fleet::document::Source;
@@ -97,7 +98,7 @@ fn selected(
     let node = |number: usize| NodeEntry {
         name: format!("fra{number}"),
         region: "fra".to_owned(),
-        state: if number == 700 { "gone" } else { "live" }.to_owned(),
+        state: Word::parse(if number == 700 { "gone" } else { "live" }),
         needs_attention: number == 700,
         revision: Some(9),
         program_version: "1.2.3".to_owned(),

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_model::protocol::follow::FeedState;
+use tradewind_rules::word::Word;
 
 use super::details::RejectedJson;
 use crate::wire::fleet::document::LedgerPosition;
@@ -28,7 +30,7 @@ pub struct StatusDocument {
     /// The time since the last beacon, by any path.
     pub staleness_ms: Option<u64>,
     /// The state of the stream: `live`, `lagging` or `lost`.
-    pub feed: String,
+    pub feed: Word<FeedState>,
     /// How the last revision arrived.
     pub path: String,
     pub orchestrator: Option<String>,

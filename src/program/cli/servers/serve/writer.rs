@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tradewind_engine::commits::write::Outcome;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::identity::grant::Grant;
@@ -78,7 +79,7 @@ impl RuleWriter {
             let note = CommitNote::new("", "the command line of tradewind serve");
             let client = if is_start { client.restoring() } else { client };
             for rule in client.with_note(note).apply(&writes, false).await?.rules {
-                if rule.outcome == "retired" {
+                if rule.outcome == Outcome::Retired {
                     tracing::warn!(
                         rule = rule.id,
                         "deleted a rule that is no longer defined by the flags or the rules file"
