@@ -35,13 +35,27 @@ pub struct LatencyInfoRow {
 pub struct AddressLatency {
     /// The replica's IP address.
     pub address: IpAddr,
-    /// The replica's state: `ready`, `unknown`, `half_open`, `ejected` or `down`.
-    pub state: &'static str,
+    /// Whether the replica may receive requests.
+    pub state: Availability,
     /// Time to the response head, in milliseconds. `None` until it is measured.
     pub latency_ms: Option<f64>,
 }
 
 words! {
+    /// Whether a target may receive requests.
+    pub enum Availability {
+        /// The target is in service.
+        Ready = "ready",
+        /// The target has no estimate yet, and receives one request at a time.
+        Unknown = "unknown",
+        /// The pause of an ejection has ended. The next request decides whether the target returns.
+        HalfOpen = "half_open",
+        /// The target has failed too often, and is out of service for a pause.
+        Ejected = "ejected",
+        /// The target fails the rule's health check.
+        Down = "down",
+    }
+
     /// Where an estimate comes from.
     pub enum LatencySource {
         /// The node measured its own requests.

@@ -240,7 +240,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
     let Explained { availability, share, cost, net_ms, in_flight } = target.now;
     let address = |one: &AddressLatency| AddressEntry {
         address: one.address.to_string(),
-        state: one.state.to_owned(),
+        state: one.state.into(),
         latency_ms: one.latency_ms.map(round),
     };
     let mut entry = TargetEntry {
@@ -249,7 +249,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         weight: target.weight,
         set: target.set.clone(),
         share: Some(round(share)),
-        state: availability.as_str().to_owned(),
+        state: availability.into(),
         cost_ms: Some(round(cost.total)),
         estimate_ms: Some(round(cost.est)),
         net_ms: Some(round(net_ms)),

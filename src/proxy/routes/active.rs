@@ -445,7 +445,7 @@ impl ActiveRule {
 
             Some(AddressLatency {
                 address: upstream.replica()?,
-                state: availability.as_str(),
+                state: availability,
                 latency_ms: cell.readings(now).map(|readings| readings.latency_ms),
             })
         };

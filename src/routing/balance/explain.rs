@@ -4,6 +4,7 @@
 //! Chooses no target and changes no estimate.
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::Balance;
 
 use super::choose::by_latency::Cheapest;
@@ -13,7 +14,6 @@ use super::choose::localities::Localities;
 use super::choose::narrow::BalanceChoice;
 use super::choose::pick::{Candidate, Criteria};
 use super::estimate::Cost;
-use super::state::cell::Availability;
 use super::state::selector::Selector;
 
 /// The current costs and traffic shares of a rule's targets and localities.

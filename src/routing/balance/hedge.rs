@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rand::Rng;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 
 use super::choose::candidate::Candidate;
 use super::choose::eligible::{Eligible, Targets};
@@ -19,7 +20,7 @@ use super::choose::speeds::SlowFactors;
 use super::estimate::distance::is_nearby;
 use super::estimate::durations::{JITTER_MS, MIN_SERVICE_MS, TOLERANCE};
 use super::estimate::shared::millis;
-use super::state::cell::{Availability, TargetCell};
+use super::state::cell::TargetCell;
 use super::state::selector::{HedgeState, Selector};
 
 /// How many responses a rule must have seen before it hedges, so that it knows its usual times.

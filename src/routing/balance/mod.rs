@@ -170,13 +170,15 @@ pub mod sticky;
 #[cfg(test)]
 mod tests;
 
+pub use tradewind_model::reports::latency::Availability;
+
 pub(crate) use self::attempt::LASTING_HANG;
 pub use self::attempt::{Attempt, HangStep, RequestTraits, remaining_work};
 pub use self::choose::shortlist::Shortlist;
 pub use self::choose::{hash, levels, pick, sets};
 pub use self::estimate::{Cost, TTL};
 pub use self::state::affected_clients::{AffectedClient, FailoverCost, SECOND_CHANCE};
-pub use self::state::cell::{Availability, TargetCell};
+pub use self::state::cell::TargetCell;
 pub use self::state::ejection::Ejected;
 pub use self::state::group::RuleGroup;
 pub use self::state::prior;

@@ -5,12 +5,13 @@
 use std::fmt;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 
 use super::choose::candidate::Candidate;
 use super::estimate::distance::is_nearby;
 use super::estimate::{Cost, Estimate};
 use super::explain::Explained;
-use super::state::cell::{Availability, TargetCell};
+use super::state::cell::TargetCell;
 
 /// The main reason why a target receives less traffic.
 #[derive(Clone, Copy, Debug, PartialEq)]

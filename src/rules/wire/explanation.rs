@@ -6,6 +6,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_model::reports::latency::Availability;
 use tradewind_model::reports::relay_problem::RelayUsability;
 use tradewind_model::words;
 
@@ -143,7 +144,7 @@ pub struct TargetEntry {
     pub weight: u32,
     pub set: Option<String>,
     pub share: Option<f64>,
-    pub state: String,
+    pub state: Word<Availability>,
     pub cost_ms: Option<f64>,
     pub estimate_ms: Option<f64>,
     pub net_ms: Option<f64>,
@@ -211,7 +212,7 @@ pub struct RelayEntry {
 #[serde(default, rename_all = "camelCase")]
 pub struct AddressEntry {
     pub address: String,
-    pub state: String,
+    pub state: Word<Availability>,
     pub latency_ms: Option<f64>,
 }
 

@@ -223,7 +223,7 @@ fn target_rows(target: &TargetEntry, has_levels: bool) -> Vec<Vec<String>> {
         or_dash(Some(&target.region)),
         or_dash(target.set.as_deref()),
         share,
-        if is_blocked { "no relay".to_owned() } else { target.state.clone() },
+        if is_blocked { "no relay".to_owned() } else { target.state.to_string() },
         millis(target.cost_ms),
         millis(target.net_ms),
     ]];
@@ -232,7 +232,7 @@ fn target_rows(target: &TargetEntry, has_levels: bool) -> Vec<Vec<String>> {
     for entry in target.addresses.iter().flatten() {
         let address = format!("  {}", entry.address);
         let [region, set, share, cost, net] = std::array::from_fn(|_| String::new());
-        rows.push(vec![address, region, set, share, entry.state.clone(), cost, net]);
+        rows.push(vec![address, region, set, share, entry.state.to_string(), cost, net]);
     }
 
     if has_levels {

@@ -47,7 +47,9 @@ impl RoutesState {
 
             for replicas in rule.upstreams.by_name() {
                 let rows = rule.replica_rows(replicas.clone(), now);
-                let is_out = |row: &AddressLatency| !matches!(row.state, "ready" | "unknown");
+                let is_out = |row: &AddressLatency| {
+                    !matches!(row.state, Availability::Ready | Availability::Unknown)
+                };
                 let latencies = || rows.iter().filter_map(|row| row.latency_ms);
                 let fastest = latencies().fold(f64::INFINITY, f64::min);
                 if rows.iter().any(is_out) || latencies().any(|ms| ms > 2.0 * fastest + 1.0) {

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
@@ -19,7 +20,7 @@ use crate::balance::estimate::path_times::PathKeys;
 use crate::balance::estimate::shared::millis;
 use crate::balance::estimate::silence::RequestSilence;
 use crate::balance::state::affected_clients::FailoverCost;
-use crate::balance::state::cell::{Availability, TargetCell};
+use crate::balance::state::cell::TargetCell;
 use crate::balance::state::ejection::Ejected;
 use crate::balance::state::selector::Selector;
 

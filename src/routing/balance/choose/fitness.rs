@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 
 use super::candidate::{Candidate, Criteria};
-use crate::balance::state::cell::{Availability, TargetCell};
+use crate::balance::state::cell::TargetCell;
 
 /// How well a target suits a request. Better values sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

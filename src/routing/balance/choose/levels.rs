@@ -8,12 +8,12 @@ use std::fmt;
 
 use tradewind_model::limits::MAX_PRIORITY;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::balance::RegionPreference;
 use tradewind_model::rule::{Outlier, Rule, Target};
 
 use super::candidate::Candidate;
 use crate::balance::scaling::{MAX_WEIGHT, common_factor, gcd};
-use crate::balance::state::cell::Availability;
 
 const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 

@@ -6,11 +6,11 @@
 use std::ops::Range;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 
 use super::candidate::Candidate;
 use super::eligible::Targets;
 use super::fitness::Fitness;
-use crate::balance::state::cell::Availability;
 
 /// Returns the index range of the candidate at `index` and all other replicas of its host name.
 pub(super) fn replicas_of(candidates: &[Candidate<'_>], index: usize) -> Range<usize> {

@@ -5,12 +5,12 @@
 
 use rand::Rng;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 
 pub use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
 use super::eligible::FEW_TARGETS;
 use super::levels::Levels;
 use super::narrow::BalanceChoice;
-use crate::balance::state::cell::Availability;
 use crate::balance::state::selector::{Selector, SetNumber};
 
 /// The result of choosing a target.

@@ -14,8 +14,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::Outlier;
-use tradewind_model::words;
 
 use self::address::AddressState;
 pub(crate) use self::health::PassiveHealth;
@@ -28,22 +28,6 @@ use crate::balance::estimate::durations::MIN_SERVICE_MS;
 use crate::balance::estimate::errors::ErrorShare;
 use crate::balance::estimate::shared::{millis, ms_between};
 use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, TTL};
-
-words! {
-    /// Whether a target may receive requests.
-    pub enum Availability {
-        /// The target is in service.
-        Ready = "ready",
-        /// The target has no estimate yet, and receives one request at a time.
-        Unknown = "unknown",
-        /// The pause of an ejection has ended. The next request decides whether the target returns.
-        HalfOpen = "half_open",
-        /// The target has failed too often, and is out of service for a pause.
-        Ejected = "ejected",
-        /// The target fails the rule's health check. `TargetCell::availability` never returns this.
-        Down = "down",
-    }
-}
 
 /// The live latency, load and health of one target.
 #[derive(Debug)]
@@ -229,7 +213,8 @@ impl TargetCell {
         }
     }
 
-    /// Whether the target may receive requests, ignoring any ejection of its host name.
+    /// Whether the target may receive requests, ignoring any ejection of its host name. It is never
+    /// `Down`, which depends on the rule.
     pub fn availability(&self, now: Moment) -> Availability {
         let own = self.own.as_ref().map_or(EjectionState::InService, |own| own.ejection.state(now));
         match own.max(self.address.health.ejection.state(now)) {

@@ -102,7 +102,7 @@ pub(super) fn rounded_ms(ms: f64) -> Option<f64> {
 fn address_json(of: &AddressLatency) -> AddressJson {
     AddressJson {
         address: of.address.to_string(),
-        state: of.state,
+        state: of.state.as_str(),
         latency_ms: of.latency_ms.and_then(rounded_ms),
     }
 }
