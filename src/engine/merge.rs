@@ -73,7 +73,7 @@ impl Merge {
     ///
     /// # Errors
     /// Fails if the merged ledger would hold too many rules.
-    pub(crate) fn commit(
+    pub fn commit(
         &self,
         epoch: Epoch,
         now: WallTime,

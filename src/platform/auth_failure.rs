@@ -65,7 +65,7 @@ pub enum AuthFailure {
 
 impl AuthFailure {
     /// The value in the access log. Operators match it in filters, so it never changes.
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             AuthFailure::NoCredentials => "no_credentials",
             AuthFailure::MalformedCredentials => "malformed_credentials",

@@ -65,7 +65,7 @@ impl RuleHistoryEntry {
     }
 
     /// Creates the entry for a version that an ordinary write has committed.
-    pub(crate) fn committed(record: Record, note: CommitNote) -> RuleHistoryEntry {
+    pub fn committed(record: Record, note: CommitNote) -> RuleHistoryEntry {
         let retired = record.body.is_retired();
         let kind = if retired { HistoryKind::Retired } else { HistoryKind::Written };
         RuleHistoryEntry { record, kind, node: None, note }

@@ -31,11 +31,7 @@ pub enum HeadOrigin {
 
 impl KnownHeads {
     /// Remembers a head. Returns the head that was evicted to make room, if any.
-    pub(crate) fn insert(
-        &mut self,
-        head: &Head,
-        line: HeadOrigin,
-    ) -> Option<(Position, Fingerprint)> {
+    pub fn insert(&mut self, head: &Head, line: HeadOrigin) -> Option<(Position, Fingerprint)> {
         self.heads.insert((head.position(), head.fingerprint), line);
         if self.heads.len() <= MAX_HEADS {
             return None;
@@ -70,7 +66,7 @@ impl KnownHeads {
     }
 
     /// Returns how `head` relates to the ledger, or `None` if the head is unknown.
-    pub(crate) fn line(&self, head: &Head) -> Option<HeadOrigin> {
+    pub fn line(&self, head: &Head) -> Option<HeadOrigin> {
         self.heads.get(&(head.position(), head.fingerprint)).copied()
     }
 

@@ -104,7 +104,7 @@ impl Faults {
     }
 
     /// Returns the number of faults, including those that are not listed.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         1 + self.others.len() + self.more
     }
 }

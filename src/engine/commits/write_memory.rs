@@ -38,7 +38,7 @@ pub struct WritePrint(pub [u8; 32]);
 
 impl WritePrint {
     /// Hashes `intents`, in their order.
-    pub(crate) fn of(intents: &[Intent]) -> WritePrint {
+    pub fn of(intents: &[Intent]) -> WritePrint {
         let mut hasher = blake3::Hasher::new();
         let mut part = |bytes: &[u8]| {
             hasher.update(&(bytes.len() as u64).to_le_bytes());

@@ -113,7 +113,7 @@ impl ServedHosts {
     }
 
     /// Whether the write takes the last rule from these hosts, so that their requests get a 404.
-    pub(super) fn is_vacated(&self, hosts: Option<&HostPattern>) -> bool {
+    pub fn is_vacated(&self, hosts: Option<&HostPattern>) -> bool {
         !self.replaced.overlapping(hosts).is_empty() && self.remaining.overlapping(hosts).is_empty()
     }
 }

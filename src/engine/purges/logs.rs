@@ -58,7 +58,7 @@ impl PurgeLogs {
     }
 
     /// Returns the positions, together with the logs ordered by their latest batch.
-    pub(crate) fn applied(&self) -> &Arc<AppliedPurges> {
+    pub fn applied(&self) -> &Arc<AppliedPurges> {
         &self.applied
     }
 
@@ -68,7 +68,7 @@ impl PurgeLogs {
     }
 
     /// Returns the cluster that the batches belong to, or `None` if there are no batches.
-    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+    pub fn cluster(&self) -> Option<ClusterId> {
         self.heads.values().next().map(|head| head.cluster)
     }
 

@@ -25,11 +25,11 @@ use super::connection::ControlConnection;
 use super::observed::{ConnectionFacts, ObservedConnection};
 
 /// Returns the simulated one-way delay to a `host:port`, for demonstrations.
-pub(crate) type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
+pub type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
 
 /// A further check of a server that has a valid cluster certificate. Returns the reason if it is
 /// the wrong server.
-pub(crate) type ServerCheck = fn(&CertifiedPeer) -> Result<(), &'static str>;
+pub type ServerCheck = fn(&CertifiedPeer) -> Result<(), &'static str>;
 
 /// Opens control connections.
 #[derive(Clone)]
@@ -70,22 +70,22 @@ impl Connector {
     ///
     /// TLS is required if this node uses it. Addresses that no real server has, such as link-local
     /// ones, are refused. Loopback is allowed only with `on_loopback`.
-    pub(crate) fn for_named(self, on_loopback: bool) -> Connector {
+    pub fn for_named(self, on_loopback: bool) -> Connector {
         Connector { takes_plain: self.tls.is_none(), named: Some(on_loopback), ..self }
     }
 
     /// Fails a TLS connection unless the server's certificate passes `check`.
-    pub(crate) fn requiring(self, check: ServerCheck) -> Connector {
+    pub fn requiring(self, check: ServerCheck) -> Connector {
         Connector { check, ..self }
     }
 
     /// Makes a TLS connection fail once the certificate of its server is revoked.
-    pub(crate) fn until_revoked(self, token: PortAuthenticator) -> Connector {
+    pub fn until_revoked(self, token: PortAuthenticator) -> Connector {
         Connector { revocations: Some(token), ..self }
     }
 
     /// Records observations about the connection in `seen`.
-    pub(crate) fn showing(self, seen: ConnectionFacts) -> Connector {
+    pub fn showing(self, seen: ConnectionFacts) -> Connector {
         Connector { seen: Some(seen), ..self }
     }
 
@@ -130,7 +130,7 @@ impl Connector {
     }
 
     /// Measures the time to connect, excluding the DNS lookup. Sends no data.
-    pub(crate) async fn measure(&self, url: &str) -> io::Result<Duration> {
+    pub async fn measure(&self, url: &str) -> io::Result<Duration> {
         let uri = url.parse::<Uri>().map_err(|_| io::ErrorKind::InvalidInput)?;
         let (addresses, delay) = self.look_up(&uri).await?;
 

@@ -15,15 +15,15 @@ use tradewind_platform::delegate_writes;
 
 /// What has been observed on a connection.
 #[derive(Clone, Default)]
-pub(crate) struct ConnectionFacts {
+pub struct ConnectionFacts {
     /// Bytes received.
-    pub(crate) received: Arc<AtomicU64>,
+    pub received: Arc<AtomicU64>,
     /// The local IP address of the connection.
-    pub(crate) local: Arc<OnceLock<IpAddr>>,
+    pub local: Arc<OnceLock<IpAddr>>,
     /// Whether the server refused the CA of this node's certificate. The gRPC client may hide this:
     /// in TLS 1.3 the alert arrives after the handshake, and a call that is still unsent then fails
     /// only as "canceled".
-    pub(crate) unknown_ca: Arc<AtomicBool>,
+    pub unknown_ca: Arc<AtomicBool>,
 }
 
 /// A connection that records what it observes in `seen`.

@@ -35,7 +35,7 @@ pub enum ServerTrust {
 
 impl ServerTrust {
     /// Trusts the CAs in a PEM file, or the public CAs if there is no file.
-    pub(crate) fn read(path: Option<&Path>) -> Result<ServerTrust, UnusableFile> {
+    pub fn read(path: Option<&Path>) -> Result<ServerTrust, UnusableFile> {
         let Some(path) = path else { return Ok(ServerTrust::Public) };
         let text = std::fs::read(path).map_err(|why| CertificateError::Read(why).at(path))?;
         ServerTrust::from_pem(&[(path.to_path_buf(), text)])

@@ -16,9 +16,9 @@ pub struct Pem {
     pub certificates: Vec<CertificateDer<'static>>,
     pub keys: Vec<PrivateKeyDer<'static>>,
     /// Whether the file has a password-protected private key.
-    pub(crate) has_encrypted_key: bool,
+    pub has_encrypted_key: bool,
     /// The labels of all other blocks.
-    pub(crate) others: Vec<String>,
+    pub others: Vec<String>,
 }
 
 /// Why a PEM file cannot be read.

@@ -95,7 +95,7 @@ impl<'a> X509<'a> {
     }
 
     /// The IP addresses for which the certificate is valid.
-    pub(crate) fn addresses(&self) -> Vec<IpAddr> {
+    pub fn addresses(&self) -> Vec<IpAddr> {
         let Ok(Some(extension)) = self.0.subject_alternative_name() else { return Vec::new() };
         let addresses = extension.value.general_names.iter().filter_map(|name| match *name {
             GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d])),

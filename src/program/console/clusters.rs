@@ -15,29 +15,29 @@ use super::failure::CommandFailure;
 /// The contents of `clusters.toml`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Clusters {
+pub struct Clusters {
     /// The name of the cluster that commands use. `None` selects the orchestrator on this machine.
-    pub(crate) current: Option<String>,
-    pub(crate) clusters: BTreeMap<String, SavedCluster>,
+    pub current: Option<String>,
+    pub clusters: BTreeMap<String, SavedCluster>,
 }
 
 /// How to reach a cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SavedCluster {
+pub struct SavedCluster {
     /// The URLs of the orchestrators' gRPC ports.
-    pub(crate) orchestrator: Vec<String>,
+    pub orchestrator: Vec<String>,
     /// The token from `tradewind login`, which is either personal or shared by the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) token: Option<String>,
+    pub token: Option<String>,
     /// A file with the cluster's token.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) token_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
 }
 
 impl Clusters {
     /// Reads the saved clusters. A missing file is not an error.
-    pub(crate) fn read() -> Result<Clusters, CommandFailure> {
+    pub fn read() -> Result<Clusters, CommandFailure> {
         let Some(directory) = directory() else { return Ok(Clusters::default()) };
         let path = directory.join(FILE);
 
@@ -62,7 +62,7 @@ impl Clusters {
     }
 
     /// Writes `clusters.toml`, and returns its path.
-    pub(crate) fn save(&self) -> Result<PathBuf, CommandFailure> {
+    pub fn save(&self) -> Result<PathBuf, CommandFailure> {
         let directory =
             directory().ok_or_else(|| CommandFailure::failed("home directory not found"))?;
         let path = directory.join(FILE);
@@ -80,7 +80,7 @@ impl Clusters {
 
     /// Adds the cluster of a token, makes it the current cluster, and returns its name. A new token
     /// for a known cluster replaces the old token.
-    pub(crate) fn log_in(&mut self, name: Option<String>, grant: &Grant, token: &str) -> String {
+    pub fn log_in(&mut self, name: Option<String>, grant: &Grant, token: &str) -> String {
         let is_same = |cluster: &SavedCluster| {
             let known = cluster.token.as_deref().and_then(Grant::parse);
             known.is_some_and(|known| known.identity.cluster == grant.identity.cluster)
@@ -100,7 +100,7 @@ impl Clusters {
 
     /// Like `log_in`, but for a cluster without certificates, which has a shared token. `urls`
     /// lists its orchestrators.
-    pub(crate) fn log_in_shared(
+    pub fn log_in_shared(
         &mut self,
         name: Option<String>,
         urls: Vec<String>,
@@ -124,7 +124,7 @@ impl Clusters {
         name
     }
 
-    pub(crate) fn tokens(&self) -> Vec<String> {
+    pub fn tokens(&self) -> Vec<String> {
         self.clusters.values().filter_map(|cluster| cluster.token.clone()).collect()
     }
 }

@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write, stderr, stdin};
 use super::failure::CommandFailure;
 
 /// Asks for confirmation. Without a terminal, fails with the advice to confirm with `flag`.
-pub(crate) fn confirm(question: &str, flag: &str) -> Result<(), CommandFailure> {
+pub fn confirm(question: &str, flag: &str) -> Result<(), CommandFailure> {
     if !can_ask() {
         let cause = format!(
             "{question} Cannot ask for confirmation without a terminal; nothing was changed"
@@ -16,12 +16,12 @@ pub(crate) fn confirm(question: &str, flag: &str) -> Result<(), CommandFailure> 
 }
 
 /// Whether there is a terminal on which a person can answer.
-pub(crate) fn can_ask() -> bool {
+pub fn can_ask() -> bool {
     stdin().is_terminal() && stderr().is_terminal()
 }
 
 /// Asks on the terminal, and fails unless the user confirms.
-pub(crate) fn ask(question: &str) -> Result<(), CommandFailure> {
+pub fn ask(question: &str) -> Result<(), CommandFailure> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     let read = stderr().flush().and_then(|()| stdin().read_line(&mut answer));

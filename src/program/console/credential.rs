@@ -23,7 +23,7 @@ use super::{local_data, token};
 
 /// The tokens that a command may use.
 #[derive(Clone, Debug)]
-pub(crate) enum CommandCredential {
+pub enum CommandCredential {
     /// An explicit token, which is sent to any server that the command names.
     Named(Option<String>),
     /// The tokens of logins, each of which is only sent to its own cluster.
@@ -32,18 +32,18 @@ pub(crate) enum CommandCredential {
 
 /// The token that a whole cluster shares, and the hosts that may get it.
 #[derive(Clone, Debug)]
-pub(crate) struct ClusterToken {
+pub struct ClusterToken {
     token: String,
     hosts: Vec<String>,
 }
 
 impl CommandCredential {
-    pub(crate) fn read(file: &Path) -> Result<CommandCredential, CommandFailure> {
+    pub fn read(file: &Path) -> Result<CommandCredential, CommandFailure> {
         token::read(Some(file)).map(CommandCredential::Named)
     }
 
     /// Collects this user's logins, and the operator token of an orchestrator on this machine.
-    pub(crate) fn logins(clusters: &Clusters) -> Result<CommandCredential, CommandFailure> {
+    pub fn logins(clusters: &Clusters) -> Result<CommandCredential, CommandFailure> {
         let mut personal = clusters.tokens();
         personal.extend(local_operator()?);
         Ok(CommandCredential::Logins { personal, shared: ClusterToken::of_current(clusters) })
@@ -51,7 +51,7 @@ impl CommandCredential {
 
     /// Returns the token to send to `url`. Among logins, selects the login for the server's
     /// cluster.
-    pub(crate) async fn at(&self, url: &str) -> Result<Option<String>, CommandFailure> {
+    pub async fn at(&self, url: &str) -> Result<Option<String>, CommandFailure> {
         match self {
             CommandCredential::Named(token) => Ok(token.clone()),
             CommandCredential::Logins { personal, shared } => {
@@ -131,7 +131,7 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
 }
 
 /// Reads the operator token that an orchestrator on this machine has created in its data directory.
-pub(crate) fn local_operator() -> Result<Option<String>, CommandFailure> {
+pub fn local_operator() -> Result<Option<String>, CommandFailure> {
     let file = local_data::find(OPERATOR_TOKEN).map(|data| data.join(OPERATOR_TOKEN));
     token::read(file.as_deref())
 }
@@ -160,9 +160,9 @@ pub(crate) fn after_refusal(token: Option<&str>) -> &'static str {
     }
 }
 
-pub(crate) const OPERATOR_TOKEN: &str = "operator.token";
+pub const OPERATOR_TOKEN: &str = "operator.token";
 /// The advice on how to get a first token.
-pub(crate) const GET_A_TOKEN: &str = "run `tradewind login TOKEN` or pass --token-file FILE. You \
+pub const GET_A_TOKEN: &str = "run `tradewind login TOKEN` or pass --token-file FILE. You \
     can find a token in the orchestrator's --token-file, or in operator.token in its --data \
     directory. With docker-compose.yml, run `docker-compose exec orchestrator tradewind token \
     --show`";

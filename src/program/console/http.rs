@@ -23,20 +23,20 @@ use super::output;
 
 /// A client of one server.
 #[derive(Clone)]
-pub(crate) struct Http {
+pub struct Http {
     client: HttpClient<Connector>,
     base: String,
     token: Bearer,
 }
 
-pub(crate) struct HttpResponse {
-    pub(crate) status: StatusCode,
-    pub(crate) body: Bytes,
+pub struct HttpResponse {
+    pub status: StatusCode,
+    pub body: Bytes,
 }
 
 impl Http {
     /// Creates a client for the server at `base`, which has the form `http://HOST:PORT`.
-    pub(crate) fn new(base: &str, token: Option<&str>) -> Http {
+    pub fn new(base: &str, token: Option<&str>) -> Http {
         let options =
             HttpClientOptions { idle_connections: usize::MAX, ..HttpClientOptions::new(TIMEOUT) };
         Http {
@@ -52,7 +52,7 @@ impl Http {
     }
 
     /// Sends a request and returns the response, whatever its status.
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         method: Method,
         path: &str,
@@ -75,7 +75,7 @@ impl Http {
     }
 
     /// Calls `handle` with the JSON data of each server-sent event, until the stream ends.
-    pub(crate) async fn events(
+    pub async fn events(
         &self,
         path: &str,
         mut handle: impl FnMut(Value),
@@ -162,13 +162,13 @@ impl Http {
             .map_err(|error| CommandFailure::usage(format!("{}: {error}", self.base)))
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Result<Value, CommandFailure> {
+    pub async fn get(&self, path: &str) -> Result<Value, CommandFailure> {
         self.json(Method::GET, path, None).await
     }
 
     /// Fetches the status of a node, and checks that the response really is one. If the URL is a
     /// traffic port by mistake, a target behind it may answer with other JSON.
-    pub(crate) async fn node_status(&self) -> Result<Value, CommandFailure> {
+    pub async fn node_status(&self) -> Result<Value, CommandFailure> {
         let status = self.get("/v1/status").await?;
         if status["node"].is_string() {
             return Ok(status);
@@ -179,7 +179,7 @@ impl Http {
     }
 
     /// Sends a request and returns the JSON of a successful response.
-    pub(crate) async fn json(
+    pub async fn json(
         &self,
         method: Method,
         path: &str,
@@ -189,7 +189,7 @@ impl Http {
     }
 
     /// Like `json`, but with additional headers such as `If-Match: "v7"`.
-    pub(crate) async fn json_with(
+    pub async fn json_with(
         &self,
         method: Method,
         path: &str,
@@ -245,7 +245,7 @@ fn is_from_orchestrator(problem: &ProblemDocument) -> bool {
 }
 
 /// Deserialises the JSON of a response.
-pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, CommandFailure> {
+pub fn read<T: DeserializeOwned>(json: &Value) -> Result<T, CommandFailure> {
     T::deserialize(json)
         .map_err(|error| CommandFailure::failed(format!("malformed response: {error}")))
 }
@@ -261,7 +261,7 @@ pub(super) fn without_scheme_of_tls(url: &str, token: Option<&str>) -> String {
 ///
 /// `https://` is refused, because the connection would be unencrypted although the user expects
 /// TLS. TLS needs a personal token, and `without_scheme_of_tls` rewrites the URL if there is one.
-pub(crate) fn check_url(url: &str, example: &str) -> Result<(), CommandFailure> {
+pub fn check_url(url: &str, example: &str) -> Result<(), CommandFailure> {
     let uri = url.parse::<http::Uri>().ok().filter(|uri| uri.authority().is_some());
     match uri.as_ref().and_then(http::Uri::scheme_str) {
         Some("http") => Ok(()),

@@ -30,7 +30,7 @@ pub(crate) fn find(file: &str) -> Option<PathBuf> {
 
 /// Returns the data directory `named`, or else finds the one on this machine that has a cluster
 /// key.
-pub(crate) fn or_found(named: Option<PathBuf>) -> PathBuf {
+pub fn or_found(named: Option<PathBuf>) -> PathBuf {
     named.or_else(|| find("cluster.key")).unwrap_or_else(|| PathBuf::from(RELATIVE_DIRECTORIES[0]))
 }
 
@@ -38,14 +38,14 @@ pub(crate) fn or_found(named: Option<PathBuf>) -> PathBuf {
 ///
 /// It does not depend on the working directory. Otherwise a start from elsewhere would find no
 /// data, and order all certificates again.
-pub(crate) fn of_user() -> Option<PathBuf> {
+pub fn of_user() -> Option<PathBuf> {
     let home = || Some(variable("HOME")?.join(".local/share"));
     Some(variable("XDG_DATA_HOME").or_else(home)?.join("tradewind"))
 }
 
 /// Records `data` in a symbolic link, so that this user's commands find the data directory from now
 /// on.
-pub(crate) fn remember(data: &Path) -> io::Result<()> {
+pub fn remember(data: &Path) -> io::Result<()> {
     let data = fs::canonicalize(data)?;
     if fs::canonicalize(SERVE_UNIT_DIRECTORY).is_ok_and(|of_service| of_service == data) {
         return Ok(());

@@ -21,7 +21,7 @@ macro_rules! say {
 pub(crate) use say;
 
 /// The implementation of [`say`].
-pub(crate) fn line(text: std::fmt::Arguments<'_>) {
+pub fn line(text: std::fmt::Arguments<'_>) {
     write(&printable(&text.to_string()));
 }
 
@@ -48,7 +48,7 @@ const BROKEN_PIPE: i32 = 141;
 
 /// How to print.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     /// A table with aligned columns.
     #[default]
     Table,
@@ -60,7 +60,7 @@ pub(crate) enum Format {
 
 /// Formats aligned columns with a heading, and escapes control characters in cells. On a terminal,
 /// long cells are truncated so that each row takes one line.
-pub(crate) fn table(heading: &[&str], rows: Vec<Vec<String>>) -> String {
+pub fn table(heading: &[&str], rows: Vec<Vec<String>>) -> String {
     fitted(heading, &rows, terminal().map(|(columns, _)| columns))
 }
 
@@ -96,13 +96,13 @@ fn fitted(heading: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String 
 }
 
 /// The terminal's size as `(columns, rows)`, or `None` if standard output is not a terminal.
-pub(crate) fn terminal() -> Option<(u16, u16)> {
+pub fn terminal() -> Option<(u16, u16)> {
     let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
     (size.ws_col > 0).then_some((size.ws_col, size.ws_row))
 }
 
 /// Joins lines and escapes their control characters, so that text from a node cannot add lines.
-pub(crate) fn lines<T: AsRef<str>>(lines: impl IntoIterator<Item = T>) -> String {
+pub fn lines<T: AsRef<str>>(lines: impl IntoIterator<Item = T>) -> String {
     let escaped = lines.into_iter().map(|line| one_line(line.as_ref()).into_owned());
     escaped.collect::<Vec<_>>().join("\n")
 }
@@ -111,7 +111,7 @@ pub(crate) fn lines<T: AsRef<str>>(lines: impl IntoIterator<Item = T>) -> String
 ///
 /// The `table` closure supplies the text for `Format::Table`, and is not called otherwise. That
 /// text should come from [`table`] or [`lines`], or be YAML.
-pub(crate) fn print(
+pub fn print(
     format: Format,
     value: &Value,
     table: impl FnOnce() -> String,
@@ -129,7 +129,7 @@ pub(crate) fn print(
 }
 
 /// Prints one value of a stream. JSON takes one line, and YAML a document of its own.
-pub(crate) fn print_event(
+pub fn print_event(
     format: Format,
     value: &Value,
     text: impl FnOnce() -> String,
@@ -146,7 +146,7 @@ pub(crate) fn print_event(
 }
 
 /// Formats milliseconds since 1970, as in `2026-12-24T08:15:00Z`.
-pub(crate) fn time(millis: u64) -> String {
+pub fn time(millis: u64) -> String {
     let seconds = i64::try_from(millis / 1_000).unwrap_or(i64::MAX);
     prost_types::Timestamp { seconds, nanos: 0 }.to_string()
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::client::{NodeRejection, NodeStatus, Propagation, RejectedRule};
 use super::output::lines;
 
-pub(crate) fn propagation_text(state: &Propagation) -> String {
+pub fn propagation_text(state: &Propagation) -> String {
     // Say how many nodes have the commit, how fast they got it, and from where.
     let ms = |value: f64| format!("{} ms", value.round());
     let mut reached = format!("reached    {}/{}", state.reached, state.connected);
@@ -59,7 +59,7 @@ fn unreachable_text(status: &NodeStatus) -> String {
     }
 }
 
-pub(crate) fn propagation_json(state: &Propagation) -> Value {
+pub fn propagation_json(state: &Propagation) -> Value {
     let position = state.position.unwrap_or_default();
     let unreachable = state.unreachable.iter().map(|row| {
         json!({ "node": row.node, "lastSeenMs": row.last_seen_ms_ago, "revision": revision(row) })
@@ -96,12 +96,12 @@ fn revision(node: &NodeStatus) -> Option<u64> {
 }
 
 /// Formats an age, as in `41 s ago`.
-pub(crate) fn ago(ms: u64) -> String {
+pub fn ago(ms: u64) -> String {
     format!("{} ago", span(ms))
 }
 
 /// Formats a duration, as in `41 s` or `3 h`.
-pub(crate) fn span(ms: u64) -> String {
+pub fn span(ms: u64) -> String {
     match ms / 1000 {
         seconds if seconds < 120 => format!("{seconds} s"),
         seconds if seconds < 7200 => format!("{} min", seconds / 60),

@@ -13,10 +13,10 @@ const MAX_CONTROL_THREADS: usize = 16;
 
 /// A boxed command. All commands use this one type, because the runtime's code is compiled again
 /// for each type of future.
-pub(crate) type Command<'a> = Pin<Box<dyn Future<Output = Result<(), CommandFailure>> + 'a>>;
+pub type Command<'a> = Pin<Box<dyn Future<Output = Result<(), CommandFailure>> + 'a>>;
 
 /// Runs a short command on a runtime of its own.
-pub(crate) fn wait_for(
+pub fn wait_for(
     command: impl Future<Output = Result<(), CommandFailure>>,
 ) -> Result<(), CommandFailure> {
     let command: Command<'_> = Box::pin(command);
@@ -28,7 +28,7 @@ pub(crate) fn wait_for(
 }
 
 /// Runs a long command, such as an orchestrator, on a runtime with a thread for each core.
-pub(crate) fn run_control(
+pub fn run_control(
     command: impl Future<Output = Result<(), CommandFailure>>,
 ) -> Result<(), CommandFailure> {
     let command: Command<'_> = Box::pin(command);
@@ -37,7 +37,7 @@ pub(crate) fn run_control(
 }
 
 /// A runtime with this number of threads for control tasks; traffic has threads of its own.
-pub(crate) fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime, CommandFailure> {
+pub fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime, CommandFailure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("control")
@@ -50,14 +50,14 @@ pub(crate) fn control_runtime(threads: usize) -> Result<tokio::runtime::Runtime,
 ///
 /// SIGTERM and SIGINT end the process. SIGHUP does not, so that a server outlives its terminal, and
 /// because nodes use it to reload files.
-pub(crate) struct Signals {
+pub struct Signals {
     term: Signal,
     int: Signal,
     hup: Signal,
 }
 
 impl Signals {
-    pub(crate) fn new() -> Result<Signals, CommandFailure> {
+    pub fn new() -> Result<Signals, CommandFailure> {
         let listen = |kind| {
             signal(kind)
                 .map_err(|error| CommandFailure::failed(format!("cannot handle signals: {error}")))
@@ -70,7 +70,7 @@ impl Signals {
     }
 
     /// Waits for the next SIGTERM or SIGINT.
-    pub(crate) async fn ended(&mut self) {
+    pub async fn ended(&mut self) {
         loop {
             tokio::select! {
                 _ = self.term.recv() => return,

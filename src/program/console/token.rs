@@ -13,7 +13,7 @@ use super::failure::CommandFailure;
 use super::output::say;
 
 /// Reads the token, if a file is given.
-pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, CommandFailure> {
+pub fn read(path: Option<&Path>) -> Result<Option<String>, CommandFailure> {
     let Some(path) = path else { return Ok(None) };
     let token = read_quietly(path)?;
     warn_if_open(path, "the token file", "control the fleet");
@@ -45,7 +45,7 @@ pub(super) fn read_quietly(path: &Path) -> Result<String, CommandFailure> {
 }
 
 /// Reads a password: the first line of a file.
-pub(crate) fn read_password(path: &Path) -> Result<String, CommandFailure> {
+pub fn read_password(path: &Path) -> Result<String, CommandFailure> {
     let text = read_file("the password file", path)?;
     let password = text.lines().next().unwrap_or_default();
     if password.is_empty() {
@@ -77,7 +77,7 @@ fn warn_if_open(path: &Path, what: &str, power: &str) {
 }
 
 /// `tradewind token --out FILE`: writes a new token, unless the file has one.
-pub(crate) fn create(out: &Path) -> Result<(), CommandFailure> {
+pub fn create(out: &Path) -> Result<(), CommandFailure> {
     if out.exists() {
         read(Some(out))?;
         say!("{} already contains a token; leaving it unchanged", out.display());
@@ -102,7 +102,7 @@ pub(crate) fn create(out: &Path) -> Result<(), CommandFailure> {
 
 /// The mode bit that lets users other than the owner and the group read a file.
 const READABLE_BY_ALL: u32 = 0o004;
-pub(crate) const MIN_TOKEN_LENGTH: usize = 16;
+pub const MIN_TOKEN_LENGTH: usize = 16;
 
 #[cfg(test)]
 mod tests {

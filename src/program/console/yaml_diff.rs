@@ -11,7 +11,7 @@ const GAP: &str = "  ...";
 
 /// Returns the changed lines, marked with `-` and `+`, and their context. The context includes the
 /// keys above a change, such as `allow` and `deny`, however far away they are.
-pub(crate) fn changed_lines(before: &str, after: &str) -> Vec<String> {
+pub fn changed_lines(before: &str, after: &str) -> Vec<String> {
     let before: Vec<&str> = before.lines().collect();
     let after: Vec<&str> = after.lines().collect();
     let operations = capture_diff_slices(Algorithm::Myers, &before, &after);

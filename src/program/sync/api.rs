@@ -23,7 +23,7 @@ use super::exec_plugin::{ExecPlugin, PluginCredential};
 
 /// A client for one JSON API server, with its credentials.
 #[derive(Clone)]
-pub(crate) struct Api {
+pub struct Api {
     client: HttpClient,
     /// The bearer token. It is read again for each request, because Kubernetes rotates service
     /// account tokens.
@@ -49,10 +49,10 @@ pub(super) enum TokenSource {
 
 /// The error for a request that was refused or received no response.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct ApiRequestError {
+pub struct ApiRequestError {
     /// The status of the error response, if there was one.
-    pub(crate) status: Option<StatusCode>,
-    pub(crate) why: String,
+    pub status: Option<StatusCode>,
+    pub why: String,
     /// Whether the request was never sent, because the kubeconfig's `exec` plugin provided no
     /// credential.
     pub(super) is_of_plugin: bool,
@@ -80,12 +80,12 @@ impl Api {
         Api { omits_content: true, ..self.clone() }
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiRequestError> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiRequestError> {
         self.json(Method::GET, path, None).await
     }
 
     /// Updates an object with a JSON merge patch (RFC 7396).
-    pub(crate) async fn patch(&self, path: &str, change: &Value) -> Result<Value, ApiRequestError> {
+    pub async fn patch(&self, path: &str, change: &Value) -> Result<Value, ApiRequestError> {
         self.json(Method::PATCH, path, Some(change)).await
     }
 

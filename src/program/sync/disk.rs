@@ -8,7 +8,7 @@ use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
 
 /// The machine on which this process runs.
-pub(crate) struct LocalMachine;
+pub struct LocalMachine;
 
 impl ConfigHost for LocalMachine {
     fn variable(&self, name: &str) -> Option<String> {
@@ -53,7 +53,7 @@ fn configuration_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Lists the YAML, TOML and JSON files below a directory recursively, as Traefik's file provider
 /// does. Links to directories are not followed.
-pub(crate) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = configuration_files(directory)?;
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;

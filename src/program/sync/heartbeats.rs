@@ -15,7 +15,7 @@ use crate::console::client::{Acknowledgement, ClientWrite, HeartbeatClient};
 use crate::console::failure::CommandFailure;
 
 /// The sender of the heartbeats for one prefix.
-pub(crate) struct HeartbeatSender {
+pub struct HeartbeatSender {
     prefix: SharedPrefix,
     client: HeartbeatClient,
     started: Instant,
@@ -26,7 +26,7 @@ pub(crate) struct HeartbeatSender {
 }
 
 impl HeartbeatSender {
-    pub(crate) fn new(prefix: &PrefixWriter) -> HeartbeatSender {
+    pub fn new(prefix: &PrefixWriter) -> HeartbeatSender {
         let prefix = prefix.shared().clone();
         let client = HeartbeatClient::new(prefix.client.clone());
         HeartbeatSender {
@@ -40,7 +40,7 @@ impl HeartbeatSender {
 
     /// Sends heartbeats until `following` ends. A final heartbeat carries its failure, so that
     /// `tradewind check` can report why the process has exited.
-    pub(crate) async fn send_during(
+    pub async fn send_during(
         mut self,
         following: impl Future<Output = CommandFailure>,
     ) -> CommandFailure {

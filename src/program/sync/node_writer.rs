@@ -40,7 +40,7 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) type Documents = BTreeMap<String, Value>;
 
 /// Writes the pools of one prefix at the nodes of `--node`.
-pub(crate) struct NodeWriter {
+pub struct NodeWriter {
     /// The clients of the nodes. The first is used until it fails. Invariant: never empty.
     nodes: Vec<Http>,
     /// The request headers that carry the author and the message of a write.
@@ -71,7 +71,7 @@ struct HeldPool {
 
 impl NodeWriter {
     /// Creates a writer, or returns `None` if `nodes` is empty.
-    pub(crate) fn new(
+    pub fn new(
         nodes: Vec<Http>,
         headers: Vec<(HeaderName, String)>,
         prefix: &str,

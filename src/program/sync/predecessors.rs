@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pods of one namespace that match a label selector.
 #[derive(Clone, Debug)]
-pub(crate) struct PredecessorPods {
+pub struct PredecessorPods {
     path: String,
 }
 
@@ -27,7 +27,7 @@ impl PredecessorPods {
     ///
     /// Gives up if the pods cannot be listed. Old and new replicas may then undo each other's rules
     /// for a while, which is better than leaving the rules without updates.
-    pub(crate) async fn wait(&self, api: &Api) {
+    pub async fn wait(&self, api: &Api) {
         let mut has_logged = false;
         loop {
             match api.get::<ObjectList>(&self.path).await {

@@ -36,18 +36,18 @@ use crate::console::failure::CommandFailure;
 
 /// The Docker daemon or Kubernetes cluster from which rules are translated.
 #[derive(Clone, Debug)]
-pub(crate) struct SourceIdentity {
-    pub(crate) kind: SourceKind,
+pub struct SourceIdentity {
+    pub kind: SourceKind,
     /// A text that is unique among the sources of this kind.
-    pub(crate) identity: String,
+    pub identity: String,
     /// The display name: the host name of a daemon, or the id of a cluster.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 impl SourceIdentity {
     /// Converts the source into the form that is reported to orchestrators, with its heartbeat
     /// timeout.
-    pub(crate) fn with_timeout(self, timeout: Duration) -> SyncSource {
+    pub fn with_timeout(self, timeout: Duration) -> SyncSource {
         let SourceIdentity { kind, identity, name } = self;
         SyncSource { kind, fingerprint: fingerprint(&identity), name, timeout }
     }
@@ -55,17 +55,17 @@ impl SourceIdentity {
 
 /// The command-line options that control how a process claims its prefix.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct PrefixClaim {
+pub struct PrefixClaim {
     /// Whether other processes may write the same rules from the same source.
-    pub(crate) is_replica: bool,
+    pub is_replica: bool,
     /// Whether to take the prefix over from a previous owner that is gone.
-    pub(crate) takes_over: bool,
+    pub takes_over: bool,
     /// Whether the process sends heartbeats, so that orchestrators may expect them.
-    pub(crate) sends_heartbeats: bool,
+    pub sends_heartbeats: bool,
 }
 
 /// Keeps the stored rules of one prefix equal to the latest translation.
-pub(crate) struct PrefixWriter {
+pub struct PrefixWriter {
     shared: SharedPrefix,
     mark: ParsedRule,
     heartbeat_marker: RuleId,
@@ -126,7 +126,7 @@ enum CommitScope {
 
 impl PrefixWriter {
     /// Validates the prefix, and locks it unless the process is a replica. Nothing is written yet.
-    pub(crate) fn new(
+    pub fn new(
         client: OrchestratorClient,
         nodes: Option<NodeWriter>,
         prefix: &str,
@@ -451,7 +451,7 @@ impl PrefixWriter {
     }
 
     /// The ids of the rules that the prefix has now.
-    pub(crate) async fn ids(&mut self) -> Result<Vec<String>, CommandFailure> {
+    pub async fn ids(&mut self) -> Result<Vec<String>, CommandFailure> {
         Ok(self.documents().await?.into_keys().collect())
     }
 

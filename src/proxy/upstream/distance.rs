@@ -44,10 +44,7 @@ impl<T> Delayed<T> {
 
     /// Wraps `inner` with a one-way delay that may change. A very long delay simulates a broken
     /// link.
-    pub(crate) fn varying(
-        inner: T,
-        delay: impl Fn() -> Duration + Send + Sync + 'static,
-    ) -> Delayed<T> {
+    pub fn varying(inner: T, delay: impl Fn() -> Duration + Send + Sync + 'static) -> Delayed<T> {
         Delayed {
             inner,
             delay: Box::new(delay),

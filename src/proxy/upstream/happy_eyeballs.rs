@@ -114,7 +114,7 @@ where
 }
 
 /// How long an attempt may take before the next one starts concurrently (RFC 8305, section 8).
-pub(crate) const STAGGER: Duration = Duration::from_millis(250);
+pub const STAGGER: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

@@ -97,7 +97,7 @@ impl Capturing {
     ///
     /// # Errors
     /// Fails if an expression cannot be compiled.
-    pub(crate) fn new(alternatives: &[Alternative]) -> Result<Capturing, RegexRefused> {
+    pub fn new(alternatives: &[Alternative]) -> Result<Capturing, RegexRefused> {
         alternatives.iter().map(CaptureGroups::compile).collect::<Result<_, _>>().map(Capturing)
     }
 

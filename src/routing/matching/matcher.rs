@@ -39,7 +39,7 @@ pub struct MatchInput<'a> {
 
 impl<'a> MatchInput<'a> {
     /// The first value of a header, if it is text.
-    pub(crate) fn header(&self, name: &str) -> Option<&'a str> {
+    pub fn header(&self, name: &str) -> Option<&'a str> {
         self.headers?.get(name)?.to_str().ok()
     }
 }
@@ -57,12 +57,7 @@ pub struct Rank {
 
 impl Rank {
     /// The rank of one alternative of a rule.
-    pub(crate) fn of(
-        alternative: &Alternative,
-        index: usize,
-        created: WallTime,
-        id: &RuleId,
-    ) -> Rank {
+    pub fn of(alternative: &Alternative, index: usize, created: WallTime, id: &RuleId) -> Rank {
         let Alternative { methods, scheme, headers, query, further, path: _ } = alternative;
         let further = further.as_ref().map_or(0, |further| further.count());
         let conditions =

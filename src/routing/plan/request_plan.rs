@@ -161,7 +161,7 @@ impl<'r> Plan<'r> {
 
     /// How far the plan may move the request.
     #[inline]
-    pub(crate) fn scope(&self) -> PlanScope {
+    pub fn scope(&self) -> PlanScope {
         self.targets.scope
     }
 

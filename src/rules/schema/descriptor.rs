@@ -24,7 +24,7 @@ pub struct MessageType {
 
 /// A field as its message declares it.
 pub struct FieldDescriptor {
-    pub(crate) number: u32,
+    pub number: u32,
     /// The field's key in JSON and YAML.
     pub name: String,
     /// The field's index in the declaration order of its message.

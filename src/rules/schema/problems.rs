@@ -218,7 +218,7 @@ impl Findings {
     }
 
     /// How many problems were found, listed or not.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.listed.len() + self.more
     }
 

@@ -12,13 +12,13 @@ use crate::console::failure::CommandFailure;
 
 /// The status of a name for which the fleet has certificates. Times are in milliseconds since 1970,
 /// or 0 if absent.
-pub(crate) type CertificateRow = proto::CertificateStatus;
+pub type CertificateRow = proto::CertificateStatus;
 
 /// An uploaded certificate, for one of its names. Times are in milliseconds since 1970.
-pub(crate) type UploadRow = proto::UploadStatus;
+pub type UploadRow = proto::UploadStatus;
 
 /// The fleet's certificates, both ordered and uploaded.
-pub(crate) type CertificateList = proto::ListCertificatesResponse;
+pub type CertificateList = proto::ListCertificatesResponse;
 
 impl OrchestratorClient {
     fn certificate_service(&self) -> CertificateServiceClient<tonic::transport::Channel> {
@@ -28,7 +28,7 @@ impl OrchestratorClient {
 
     /// Orders certificates for `names`, and returns the names that are new. Without a `challenge`,
     /// known names keep their current challenge type.
-    pub(crate) async fn add_certificates(
+    pub async fn add_certificates(
         &self,
         names: &[String],
         challenge: Option<Challenge>,
@@ -45,7 +45,7 @@ impl OrchestratorClient {
         Ok(self.ask("failed to order the certificate", added).await?.added)
     }
 
-    pub(crate) async fn certificates(&self) -> Result<CertificateList, CommandFailure> {
+    pub async fn certificates(&self) -> Result<CertificateList, CommandFailure> {
         let request = self.request(proto::ListCertificatesRequest {});
         let mut client = self.certificate_service();
         let listed = client.list_certificates(request);
@@ -53,7 +53,7 @@ impl OrchestratorClient {
     }
 
     /// Fails unless the connection is encrypted, which it is only with a personal token.
-    pub(crate) fn check_encrypted(&self) -> Result<(), CommandFailure> {
+    pub fn check_encrypted(&self) -> Result<(), CommandFailure> {
         if self.token.current().as_deref().and_then(Grant::parse).is_some() {
             return Ok(());
         }
@@ -67,7 +67,7 @@ impl OrchestratorClient {
     }
 
     /// Uploads a certificate for `names`. Returns the names whose certificate has changed.
-    pub(crate) async fn put_certificate(
+    pub async fn put_certificate(
         &self,
         chain: &[Bytes],
         key: &Bytes,
@@ -90,7 +90,7 @@ impl OrchestratorClient {
     }
 
     /// Removes the certificates that `source` has uploaded for `names`.
-    pub(crate) async fn remove_uploads(
+    pub async fn remove_uploads(
         &self,
         source: &str,
         names: &[String],
@@ -105,14 +105,14 @@ impl OrchestratorClient {
         Ok(())
     }
 
-    pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), CommandFailure> {
+    pub async fn renew_certificate(&self, name: &str) -> Result<(), CommandFailure> {
         let request = self.request(proto::RenewCertificateRequest { name: name.to_owned() });
         let mut client = self.certificate_service();
         let renewed = client.renew_certificate(request);
         self.ask("failed to order the certificate", renewed).await.map(drop)
     }
 
-    pub(crate) async fn remove_certificate(&self, name: &str) -> Result<(), CommandFailure> {
+    pub async fn remove_certificate(&self, name: &str) -> Result<(), CommandFailure> {
         let request = self.request(proto::RemoveCertificateRequest { name: name.to_owned() });
         let mut client = self.certificate_service();
         let removed = client.remove_certificate(request);

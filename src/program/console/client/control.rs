@@ -9,20 +9,20 @@ use super::rules::{AppliedCommit, AppliedRule, FetchedRule, historic};
 use super::{OrchestratorClient, all_pages, position};
 use crate::console::failure::CommandFailure;
 
-pub(crate) type RecoverRequest = proto::RecoverRequest;
+pub type RecoverRequest = proto::RecoverRequest;
 
 /// What a recovery did, or would do.
-pub(crate) struct Recovery {
-    pub(crate) position: Option<Position>,
+pub struct Recovery {
+    pub position: Option<Position>,
     /// The position before the recovery. Equals `position` if nothing was recovered.
-    pub(crate) branch: Option<Position>,
-    pub(crate) rules: u64,
-    pub(crate) archived: u64,
+    pub branch: Option<Position>,
+    pub rules: u64,
+    pub archived: u64,
     /// The nodes from which no rules could be recovered, each with the reason.
-    pub(crate) failures: Vec<(String, String)>,
-    pub(crate) nodes: Vec<proto::RecoveryNode>,
+    pub failures: Vec<(String, String)>,
+    pub nodes: Vec<proto::RecoveryNode>,
     /// Rules that change, and versions that are archived.
-    pub(crate) changes: Vec<FetchedRule>,
+    pub changes: Vec<FetchedRule>,
 }
 
 impl OrchestratorClient {
@@ -32,10 +32,7 @@ impl OrchestratorClient {
 
     /// Merges the rules that the nodes hold into an orchestrator that is fenced, which means that
     /// it refuses writes.
-    pub(crate) async fn recover(
-        &self,
-        request: RecoverRequest,
-    ) -> Result<Recovery, CommandFailure> {
+    pub async fn recover(&self, request: RecoverRequest) -> Result<Recovery, CommandFailure> {
         let mut client = self.control();
         let request = self.request(request);
         let answer = self.ask("recovery failed", client.recover(request)).await?;
@@ -52,10 +49,7 @@ impl OrchestratorClient {
     }
 
     /// The archived versions of a rule, or of all rules, with their numbers.
-    pub(crate) async fn archived(
-        &self,
-        rule: &str,
-    ) -> Result<Vec<(u64, FetchedRule)>, CommandFailure> {
+    pub async fn archived(&self, rule: &str) -> Result<Vec<(u64, FetchedRule)>, CommandFailure> {
         all_pages(async |page_token| {
             let rule = rule.to_string();
             let request = proto::ListArchivedRequest { rule, page_size: 0, page_token };
@@ -73,11 +67,7 @@ impl OrchestratorClient {
 
     /// Writes an archived version as a new version. A `number` of 0 selects the latest archived
     /// version.
-    pub(crate) async fn restore(
-        &self,
-        rule: &str,
-        number: u64,
-    ) -> Result<AppliedCommit, CommandFailure> {
+    pub async fn restore(&self, rule: &str, number: u64) -> Result<AppliedCommit, CommandFailure> {
         let request = proto::RestoreArchivedRequest { rule: rule.to_string(), number };
         let mut client = self.control();
         let request = self.write_request(request);
@@ -91,7 +81,7 @@ impl OrchestratorClient {
 
     /// Deletes an archived version, or all archived versions of the rule if `number` is 0. Returns
     /// how many were deleted.
-    pub(crate) async fn discard(&self, rule: &str, number: u64) -> Result<u64, CommandFailure> {
+    pub async fn discard(&self, rule: &str, number: u64) -> Result<u64, CommandFailure> {
         let request = proto::DiscardArchivedRequest { rule: rule.to_string(), number };
         let mut client = self.control();
         let request = self.request(request);

@@ -18,24 +18,24 @@ use super::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 
 /// The fleet as one orchestrator sees it.
-pub(crate) struct FleetStatus {
-    pub(crate) nodes: Vec<NodeStatus>,
-    pub(crate) groups: Vec<GroupRow>,
-    pub(crate) epoch: u64,
-    pub(crate) revision: u64,
+pub struct FleetStatus {
+    pub nodes: Vec<NodeStatus>,
+    pub groups: Vec<GroupRow>,
+    pub epoch: u64,
+    pub revision: u64,
     /// Why the orchestrator accepts no writes. Empty if it accepts them.
-    pub(crate) fenced: String,
+    pub fenced: String,
     /// Messages for operators that do not describe a problem.
-    pub(crate) notices: Vec<String>,
+    pub notices: Vec<String>,
     /// The problems that need attention, worst first.
-    pub(crate) problems: Vec<ProblemEntry>,
+    pub problems: Vec<ProblemEntry>,
 }
 
 /// The progress of a commit through the fleet.
-pub(crate) type Propagation = proto::GetPropagationResponse;
+pub type Propagation = proto::GetPropagationResponse;
 
 /// The rules to wait for, and for how long.
-pub(crate) type AwaitedRules = proto::WaitForRulesRequest;
+pub type AwaitedRules = proto::WaitForRulesRequest;
 
 impl OrchestratorClient {
     fn fleet(&self) -> FleetServiceClient<tonic::transport::Channel> {
@@ -43,15 +43,12 @@ impl OrchestratorClient {
     }
 
     /// Every node that the orchestrator knows.
-    pub(crate) async fn nodes(&self) -> Result<FleetStatus, CommandFailure> {
+    pub async fn nodes(&self) -> Result<FleetStatus, CommandFailure> {
         self.nodes_with_problems_of("").await
     }
 
     /// Lists all nodes, together with the problems of one rule, or of all rules if `rule` is empty.
-    pub(crate) async fn nodes_with_problems_of(
-        &self,
-        rule: &str,
-    ) -> Result<FleetStatus, CommandFailure> {
+    pub async fn nodes_with_problems_of(&self, rule: &str) -> Result<FleetStatus, CommandFailure> {
         let mut answer = self.node_page(NODES_PER_PAGE, String::new(), rule).await?;
         let mut nodes = std::mem::take(&mut answer.nodes);
         let mut page_token = answer.next_page_token;
@@ -87,12 +84,12 @@ impl OrchestratorClient {
     }
 
     /// The document of `GET /v1/fleet`.
-    pub(crate) async fn fleet_document(&self) -> Result<Value, CommandFailure> {
+    pub async fn fleet_document(&self) -> Result<Value, CommandFailure> {
         self.fleet_selection(&FleetSelection::default()).await
     }
 
     /// Fetches the document of `GET /v1/fleet`, or the list in it that `selection` chooses.
-    pub(crate) async fn fleet_selection(
+    pub async fn fleet_selection(
         &self,
         selection: &FleetSelection,
     ) -> Result<Value, CommandFailure> {
@@ -110,7 +107,7 @@ impl OrchestratorClient {
     }
 
     /// Removes a node that is gone for good from the orchestrator's list of nodes.
-    pub(crate) async fn forget(&self, node: &str) -> Result<(), CommandFailure> {
+    pub async fn forget(&self, node: &str) -> Result<(), CommandFailure> {
         let request = proto::ForgetNodeRequest { node: node.to_string() };
         let mut client = self.fleet();
         let request = self.request(request);
@@ -121,7 +118,7 @@ impl OrchestratorClient {
     }
 
     /// Takes a node out of service or back in. Returns whether it stays drained after a restart.
-    pub(crate) async fn set_draining(
+    pub async fn set_draining(
         &self,
         node: &str,
         draining: bool,
@@ -138,14 +135,14 @@ impl OrchestratorClient {
     }
 
     /// Fails unless the rule exists, or was deleted lately.
-    pub(crate) async fn require_rule(&self, id: &str) -> Result<(), CommandFailure> {
+    pub async fn require_rule(&self, id: &str) -> Result<(), CommandFailure> {
         let request =
             self.request(proto::GetPropagationRequest { revision: 0, rule: id.to_owned() });
         self.ask("failed to fetch the rule", self.fleet().get_propagation(request)).await.map(drop)
     }
 
     /// Waits until the rules have reached the nodes.
-    pub(crate) async fn wait_for_rules(
+    pub async fn wait_for_rules(
         &self,
         request: AwaitedRules,
     ) -> Result<proto::WaitForRulesResponse, CommandFailure> {
@@ -156,7 +153,7 @@ impl OrchestratorClient {
 
     /// Fetches the propagation of a revision, or of a rule's newest version. Revision 0 means the
     /// newest revision.
-    pub(crate) async fn propagation(
+    pub async fn propagation(
         &self,
         revision: u64,
         rule: &str,
@@ -171,7 +168,7 @@ impl OrchestratorClient {
 
 impl FleetStatus {
     /// Converts a node's view of the fleet, from its `GET /v1/fleet`.
-    pub(crate) fn of_node(document: FleetDocument) -> FleetStatus {
+    pub fn of_node(document: FleetDocument) -> FleetStatus {
         let nodes = document.nodes.into_iter().map(|one| NodeStatus {
             node: one.name,
             region: one.region,

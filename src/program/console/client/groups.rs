@@ -7,17 +7,17 @@ use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use super::OrchestratorClient;
 use crate::console::failure::CommandFailure;
 
-pub(crate) type GroupTokenRequest = proto::CreateGroupTokenRequest;
+pub type GroupTokenRequest = proto::CreateGroupTokenRequest;
 
 /// What the revocation of a group affected.
-pub(crate) type RevokedGroup = proto::RevokeGroupResponse;
+pub type RevokedGroup = proto::RevokeGroupResponse;
 
 /// How many nodes of a group were forgotten, and how many stay.
-pub(crate) type ForgottenGroup = proto::ForgetGroupResponse;
+pub type ForgottenGroup = proto::ForgetGroupResponse;
 
 impl OrchestratorClient {
     /// Creates a token for a group. Returns the token and its expiry in milliseconds since 1970.
-    pub(crate) async fn create_group_token(
+    pub async fn create_group_token(
         &self,
         request: GroupTokenRequest,
     ) -> Result<(String, u64), CommandFailure> {
@@ -29,7 +29,7 @@ impl OrchestratorClient {
 
     /// Revokes all existing tokens of a group. Also revokes its certificates, unless `tokens_only`
     /// is set.
-    pub(crate) async fn revoke_group(
+    pub async fn revoke_group(
         &self,
         group: &str,
         tokens_only: bool,
@@ -42,7 +42,7 @@ impl OrchestratorClient {
     }
 
     /// Removes the disconnected nodes of a group from the orchestrator's list of nodes.
-    pub(crate) async fn forget_group(&self, group: &str) -> Result<ForgottenGroup, CommandFailure> {
+    pub async fn forget_group(&self, group: &str) -> Result<ForgottenGroup, CommandFailure> {
         let request = proto::ForgetGroupRequest { group: group.to_owned() };
         let mut client = FleetServiceClient::new(self.channel());
         let response = client.forget_group(self.request(request));

@@ -15,7 +15,7 @@ use crate::console::failure::CommandFailure;
 
 /// Sends the heartbeats of `tradewind sync`. If the orchestrator stops responding, it switches the
 /// wrapped client and all of its clones to another one.
-pub(crate) struct HeartbeatClient {
+pub struct HeartbeatClient {
     client: OrchestratorClient,
     /// The id of the cluster, with which a fail-over checks that the new orchestrator belongs to
     /// the same fleet. It is fetched in advance, because a dead orchestrator cannot be asked for
@@ -25,7 +25,7 @@ pub(crate) struct HeartbeatClient {
 
 /// The response to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Acknowledgement {
+pub enum Acknowledgement {
     /// The sending `sync` process does not own its prefix of rule ids.
     NotOwner,
     /// The sending `sync` process owns its prefix of rule ids, but orchestrators would not report
@@ -36,11 +36,11 @@ pub(crate) enum Acknowledgement {
 }
 
 impl HeartbeatClient {
-    pub(crate) fn new(client: OrchestratorClient) -> HeartbeatClient {
+    pub fn new(client: OrchestratorClient) -> HeartbeatClient {
         HeartbeatClient { client, cluster: None }
     }
 
-    pub(crate) async fn send(
+    pub async fn send(
         &mut self,
         heartbeat: &SyncReport,
     ) -> Result<Acknowledgement, CommandFailure> {

@@ -6,14 +6,14 @@ use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use super::{OrchestratorClient, all_pages};
 use crate::console::failure::CommandFailure;
 
-pub(crate) type TokenRequest = proto::CreateTokenRequest;
+pub type TokenRequest = proto::CreateTokenRequest;
 
-pub(crate) type TokenRow = proto::IssuedToken;
-pub(crate) type Revoked = proto::RevokeResponse;
+pub type TokenRow = proto::IssuedToken;
+pub type Revoked = proto::RevokeResponse;
 
 impl OrchestratorClient {
     /// Creates a token. Returns the token and its expiry in milliseconds since 1970.
-    pub(crate) async fn create_token(
+    pub async fn create_token(
         &self,
         request: TokenRequest,
     ) -> Result<(String, u64), CommandFailure> {
@@ -24,7 +24,7 @@ impl OrchestratorClient {
     }
 
     /// The tokens that have not expired.
-    pub(crate) async fn tokens(&self) -> Result<Vec<TokenRow>, CommandFailure> {
+    pub async fn tokens(&self) -> Result<Vec<TokenRow>, CommandFailure> {
         all_pages(async |page_token| {
             let mut client = IdentityServiceClient::new(self.channel());
             let page = client.list_tokens(self.request(proto::ListTokensRequest { page_token }));
@@ -35,7 +35,7 @@ impl OrchestratorClient {
     }
 
     /// Lists the cluster keys, and the holders of credentials that previous keys have certified.
-    pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, CommandFailure> {
+    pub async fn list_keys(&self) -> Result<proto::ListKeysResponse, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.list_keys(self.request(proto::ListKeysRequest {}));
         self.ask("failed to list cluster keys", answer).await
@@ -43,14 +43,14 @@ impl OrchestratorClient {
 
     /// Invalidates the credentials that previous cluster keys have certified. Returns the number of
     /// newly retired keys.
-    pub(crate) async fn retire_keys(&self) -> Result<u32, CommandFailure> {
+    pub async fn retire_keys(&self) -> Result<u32, CommandFailure> {
         let mut client = IdentityServiceClient::new(self.channel());
         let done = client.retire_keys(self.request(proto::RetireKeysRequest {}));
         Ok(self.ask("failed to retire the previous cluster keys", done).await?.retired)
     }
 
     /// Revokes all credentials that have been issued to `name` so far.
-    pub(crate) async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, CommandFailure> {
+    pub async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, CommandFailure> {
         let request = proto::RevokeRequest { name: name.to_owned(), drain };
         // Lift the size limit, because the response lists every token that the holder has made.
         let mut client =

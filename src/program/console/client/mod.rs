@@ -54,7 +54,7 @@ use crate::console::output;
 
 /// A client of an orchestrator. It fails over to another orchestrator if a write gets no response.
 #[derive(Clone)]
-pub(crate) struct OrchestratorClient {
+pub struct OrchestratorClient {
     connection: Arc<ArcSwap<OrchestratorConnection>>,
     token: Bearer,
     note: CommitNote,
@@ -69,7 +69,7 @@ struct OrchestratorConnection {
 }
 
 impl OrchestratorClient {
-    pub(crate) async fn connect(
+    pub async fn connect(
         url: &str,
         token: Option<&str>,
     ) -> Result<OrchestratorClient, CommandFailure> {
@@ -114,7 +114,7 @@ impl OrchestratorClient {
     }
 
     /// Connects to the first of these orchestrators that answers.
-    pub(crate) async fn connect_any(
+    pub async fn connect_any(
         urls: &[String],
         token: Option<&str>,
     ) -> Result<OrchestratorClient, CommandFailure> {
@@ -163,7 +163,7 @@ impl OrchestratorClient {
     }
 
     /// Makes this client, its clones and its node clients reload their token from `file`.
-    pub(crate) fn follow_token_file(&self, file: &Path) {
+    pub fn follow_token_file(&self, file: &Path) {
         self.token.follow(file);
     }
 
@@ -189,13 +189,13 @@ impl OrchestratorClient {
     }
 
     /// Attaches the author and the reason in `note` to each write.
-    pub(crate) fn with_note(self, note: CommitNote) -> OrchestratorClient {
+    pub fn with_note(self, note: CommitNote) -> OrchestratorClient {
         OrchestratorClient { note, ..self }
     }
 
     /// Marks each write as restoring rules that were stored before, so that it is not refused as
     /// unsafe.
-    pub(crate) fn restoring(self) -> OrchestratorClient {
+    pub fn restoring(self) -> OrchestratorClient {
         OrchestratorClient { is_restoring: true, ..self }
     }
 
@@ -324,12 +324,12 @@ where
     }
 }
 
-pub(crate) fn position(message: Option<&proto::Position>) -> Option<Position> {
+pub fn position(message: Option<&proto::Position>) -> Option<Position> {
     message.and_then(|at| Position::try_from(at).ok())
 }
 
 /// The advice when no orchestrator can be reached.
-pub(crate) const NO_ORCHESTRATOR_ADVICE: &str = "start an orchestrator with `tradewind orchestrator`, \
+pub const NO_ORCHESTRATOR_ADVICE: &str = "start an orchestrator with `tradewind orchestrator`, \
     or select a different one with --orchestrator URL";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed for connecting and a health check when another orchestrator can be tried.

@@ -19,7 +19,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 impl OrchestratorClient {
     /// Creates a client for orchestrators that are currently unreachable. Its calls fail until an
     /// orchestrator responds.
-    pub(crate) fn unconnected(
+    pub fn unconnected(
         urls: &[String],
         token: Option<&str>,
     ) -> Result<OrchestratorClient, CommandFailure> {
@@ -36,7 +36,7 @@ impl OrchestratorClient {
     }
 
     /// Whether the current orchestrator answers a health check in time.
-    pub(crate) async fn is_answering(&self) -> bool {
+    pub async fn is_answering(&self) -> bool {
         let mut health = HealthClient::new(self.channel());
         let check = health.check(HealthCheckRequest { service: String::new() });
         matches!(tokio::time::timeout(CHECK_TIMEOUT, check).await, Ok(Ok(_)))
@@ -44,7 +44,7 @@ impl OrchestratorClient {
 
     /// Reconnects this client and its clones to the first orchestrator that responds. Returns
     /// whether one was found.
-    pub(crate) async fn reconnect(&self) -> bool {
+    pub async fn reconnect(&self) -> bool {
         let only = [self.connection.load().url.clone()];
         let urls = if self.others.is_empty() { &only[..] } else { &self.others[..] };
         let token = self.token.current();
@@ -60,7 +60,7 @@ impl OrchestratorClient {
     }
 
     /// A client of a node's peer port, with the same token.
-    pub(crate) fn node(&self, url: &str) -> Http {
+    pub fn node(&self, url: &str) -> Http {
         Http::sharing(url, &self.token)
     }
 }

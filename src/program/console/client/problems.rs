@@ -18,10 +18,7 @@ impl OrchestratorClient {
     }
 
     /// The problems that are open, or have ended within this period.
-    pub(crate) async fn journal(
-        &self,
-        period: Duration,
-    ) -> Result<Vec<ProblemEntry>, CommandFailure> {
+    pub async fn journal(&self, period: Duration) -> Result<Vec<ProblemEntry>, CommandFailure> {
         let request = self.request(proto::ListProblemsRequest { period_ms: millis(period) });
         let answer = self
             .ask("failed to read the problem history", self.problems().list_problems(request))
@@ -30,7 +27,7 @@ impl OrchestratorClient {
     }
 
     /// Starts a silence now, or ends it if `lasts` is zero.
-    pub(crate) async fn set_silence(
+    pub async fn set_silence(
         &self,
         silence: Silence,
         lasts: Duration,
@@ -46,14 +43,14 @@ impl OrchestratorClient {
     }
 
     /// The silences that apply now.
-    pub(crate) async fn silences(&self) -> Result<Vec<Silence>, CommandFailure> {
+    pub async fn silences(&self) -> Result<Vec<Silence>, CommandFailure> {
         let request = self.request(proto::ListSilencesRequest {});
         let answer =
             self.ask("failed to list silences", self.problems().list_silences(request)).await?;
         Vec::from_wire(&answer.silences, "silences").map_err(malformed)
     }
 
-    pub(crate) async fn test_notification(&self) -> Result<(), CommandFailure> {
+    pub async fn test_notification(&self) -> Result<(), CommandFailure> {
         let request = self.request(proto::TestNotificationRequest {});
         self.ask(
             "failed to deliver the test notification",

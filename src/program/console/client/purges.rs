@@ -12,7 +12,7 @@ use crate::console::failure::CommandFailure;
 
 impl OrchestratorClient {
     /// Issues purges, and waits for the nodes if `fields` says so.
-    pub(crate) async fn purge(&self, fields: PurgeFields) -> Result<Purged, CommandFailure> {
+    pub async fn purge(&self, fields: PurgeFields) -> Result<Purged, CommandFailure> {
         let mut service = PurgeServiceClient::new(self.channel());
         let answer = service.purge(self.request(fields.to_wire()));
         let answer = self.ask("the orchestrator did not confirm the purge", answer).await?;
@@ -22,7 +22,7 @@ impl OrchestratorClient {
     }
 
     /// The recent purges, as `GET /v1/purges` lists them.
-    pub(crate) async fn purges(&self) -> Result<Value, CommandFailure> {
+    pub async fn purges(&self) -> Result<Value, CommandFailure> {
         let mut service = PurgeServiceClient::new(self.channel());
         let answer = service.list_purges(self.request(ListPurgesRequest {}));
         Ok(json!(listed_json(&self.ask("failed to list purges", answer).await?)))

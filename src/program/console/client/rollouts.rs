@@ -10,21 +10,21 @@ use crate::console::failure::CommandFailure;
 
 /// The rollout options of a write.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Staging {
+pub struct Staging {
     /// Whether to roll out only the rules for which the orchestrator's settings require it.
-    pub(crate) by_prefix: bool,
+    pub by_prefix: bool,
     /// The stages of the rollout. Empty for the default stages.
-    pub(crate) stages: Vec<String>,
+    pub stages: Vec<String>,
     /// The duration of each stage. Empty for the default.
-    pub(crate) stage_time: String,
+    pub stage_time: String,
     /// What to do if a stage has too little data for a decision. Empty means to wait.
-    pub(crate) unclear: String,
+    pub unclear: String,
 }
 
 /// A rollout that has begun.
-pub(crate) struct Started {
-    pub(crate) id: String,
-    pub(crate) rules: Vec<String>,
+pub struct Started {
+    pub id: String,
+    pub rules: Vec<String>,
 }
 
 impl OrchestratorClient {
@@ -36,7 +36,7 @@ impl OrchestratorClient {
 
     /// Commits all `writes` together. Starts a rollout if `staging` or the orchestrator's settings
     /// ask for one.
-    pub(crate) async fn stage(
+    pub async fn stage(
         &self,
         writes: &[ClientWrite],
         dry_run: bool,
@@ -57,7 +57,7 @@ impl OrchestratorClient {
 
     /// Lists the running and recently ended rollouts. A non-empty `name` selects by rollout name or
     /// by rule.
-    pub(crate) async fn rollouts(&self, name: &str) -> Result<Vec<RolloutStatus>, CommandFailure> {
+    pub async fn rollouts(&self, name: &str) -> Result<Vec<RolloutStatus>, CommandFailure> {
         let request = proto::ListRolloutsRequest { name: name.to_string() };
         let mut client = self.rollout_service();
         let request = self.request(request);
@@ -67,7 +67,7 @@ impl OrchestratorClient {
     }
 
     /// Pauses, resumes or aborts a rollout. Returns the resulting revision and the warnings.
-    pub(crate) async fn control_rollout(
+    pub async fn control_rollout(
         &self,
         name: &str,
         action: &str,

@@ -32,25 +32,25 @@ const CHANGED_SINCE: RuleQuery =
     RuleQuery { path: "/tradewind.v1.RuleService/ListRulesChangedSince", entry: "EarlierRule" };
 
 /// A request to create, change or delete one rule.
-pub(crate) struct ClientWrite {
-    pub(crate) id: RuleId,
+pub struct ClientWrite {
+    pub id: RuleId,
     /// The encoded rule, or `None` to delete the rule.
-    pub(crate) data: Option<Bytes>,
-    pub(crate) expected: Option<u64>,
+    pub data: Option<Bytes>,
+    pub expected: Option<u64>,
     /// The version number that the rule is to get, if it should jump beyond the next one.
-    pub(crate) version: Option<u64>,
+    pub version: Option<u64>,
     /// The rule's previous id. A separate write deletes the rule with that id.
-    pub(crate) renamed_from: Option<RuleId>,
+    pub renamed_from: Option<RuleId>,
 }
 
 impl ClientWrite {
     /// Creates a write without preconditions.
-    pub(crate) fn new(id: RuleId, data: Option<Bytes>) -> ClientWrite {
+    pub fn new(id: RuleId, data: Option<Bytes>) -> ClientWrite {
         ClientWrite { id, data, expected: None, version: None, renamed_from: None }
     }
 
     /// Parses YAML or JSON into one write for each rule, without preconditions.
-    pub(crate) fn all_of(text: &str) -> Result<Vec<ClientWrite>, CommandFailure> {
+    pub fn all_of(text: &str) -> Result<Vec<ClientWrite>, CommandFailure> {
         let rules = rules_from_yaml_or_json(text)
             .map_err(|problems| CommandFailure::failed(problems.to_string()))?;
         let put = |rule: ParsedRule| ClientWrite::new(rule.id, Some(rule.data));
@@ -59,91 +59,91 @@ impl ClientWrite {
 }
 
 /// The result of a commit, or of a dry run.
-pub(crate) struct AppliedCommit {
-    pub(crate) position: Option<Position>,
-    pub(crate) rules: Vec<AppliedRule>,
+pub struct AppliedCommit {
+    pub position: Option<Position>,
+    pub rules: Vec<AppliedRule>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct AppliedRule {
-    pub(crate) id: String,
-    pub(crate) version: u64,
-    pub(crate) previous_version: u64,
+pub struct AppliedRule {
+    pub id: String,
+    pub version: u64,
+    pub previous_version: u64,
     pub(crate) outcome: Word<Outcome>,
     /// Whether this write has ended a rollout of the rule.
-    pub(crate) ended_rollout: bool,
+    pub ended_rollout: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// A current or earlier version of a rule, as fetched from the orchestrator.
 #[cfg_attr(test, derive(Default))]
-pub(crate) struct FetchedRule {
-    pub(crate) id: String,
-    pub(crate) data: Option<Bytes>,
-    pub(crate) version: u64,
-    pub(crate) revision: u64,
-    pub(crate) created_ms: u64,
-    pub(crate) changed_ms: u64,
-    pub(crate) retired: bool,
+pub struct FetchedRule {
+    pub id: String,
+    pub data: Option<Bytes>,
+    pub version: u64,
+    pub revision: u64,
+    pub created_ms: u64,
+    pub changed_ms: u64,
+    pub retired: bool,
     /// How the version came about, such as `written` or `conflict`. Only set for an entry of the
     /// rule's history.
     pub(crate) kind: Word<HistoryKind>,
     /// The node at which the version was written without an orchestrator (an override). Only set
     /// for an entry of the rule's history.
-    pub(crate) node: String,
-    pub(crate) author: String,
-    pub(crate) message: String,
+    pub node: String,
+    pub author: String,
+    pub message: String,
     /// The ongoing rollout of a new version, during which `data` holds the old version.
-    pub(crate) rollout: Option<Rollout>,
+    pub rollout: Option<Rollout>,
     /// Whether the rule has fields of a later release, which are missing from `data`.
-    pub(crate) has_later_fields: bool,
+    pub has_later_fields: bool,
 }
 
 impl FetchedRule {
     /// Whether this program or the orchestrator is too old to read all of the rule.
-    pub(crate) fn is_of_later_release(&self) -> bool {
+    pub fn is_of_later_release(&self) -> bool {
         self.has_later_fields || self.data.is_none() && !self.retired
     }
 
     /// Fails for a rule that would lose settings if it were exported or written again.
-    pub(crate) fn check_complete(&self) -> Result<(), CommandFailure> {
+    pub fn check_complete(&self) -> Result<(), CommandFailure> {
         if self.is_of_later_release() { Err(of_later_release(&self.id)) } else { Ok(()) }
     }
 }
 
 /// The failure for a rule that this program or its server cannot read completely.
-pub(crate) fn of_later_release(id: &str) -> CommandFailure {
+pub fn of_later_release(id: &str) -> CommandFailure {
     CommandFailure::failed(format!("rule {id} has fields of a later release, which would be lost"))
         .next("upgrade this program, and the orchestrator or node that it queries")
 }
 
 /// A rule that has changed since a revision.
-pub(crate) struct RuleChangedSince {
-    pub(crate) id: String,
+pub struct RuleChangedSince {
+    pub id: String,
     /// The rule's current version, or 0 if it is deleted.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The revision that last changed the rule.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// The rule at the requested revision. `None` if it did not exist.
-    pub(crate) then: Option<FetchedRule>,
+    pub then: Option<FetchedRule>,
     /// Whether the history does not reach back to the requested revision.
-    pub(crate) is_forgotten: bool,
+    pub is_forgotten: bool,
 }
 
 /// A commit in the list of recent changes.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ListedCommit {
-    pub(crate) epoch: Option<u64>,
-    pub(crate) revision: Option<u64>,
-    pub(crate) changed_ms: u64,
-    pub(crate) author: String,
-    pub(crate) message: String,
+pub struct ListedCommit {
+    pub epoch: Option<u64>,
+    pub revision: Option<u64>,
+    pub changed_ms: u64,
+    pub author: String,
+    pub message: String,
     /// The changed rules. The list may be truncated, and `rules_total` has the full count.
-    pub(crate) rules: Vec<VersionChange>,
-    pub(crate) rules_total: u64,
+    pub rules: Vec<VersionChange>,
+    pub rules_total: u64,
 }
 
 impl OrchestratorClient {
@@ -154,7 +154,7 @@ impl OrchestratorClient {
     }
 
     /// Commits all `writes` together.
-    pub(crate) async fn apply(
+    pub async fn apply(
         &self,
         writes: &[ClientWrite],
         dry_run: bool,
@@ -195,7 +195,7 @@ impl OrchestratorClient {
         self.failed(what, &failed.status)
     }
 
-    pub(crate) async fn get(&self, id: &str) -> Result<FetchedRule, CommandFailure> {
+    pub async fn get(&self, id: &str) -> Result<FetchedRule, CommandFailure> {
         let request = proto::GetRuleRequest { id: id.to_string() };
         let (mut entries, _) = self.rule_entries("failed to fetch the rule", &GET, request).await?;
         entries
@@ -205,15 +205,12 @@ impl OrchestratorClient {
     }
 
     /// Lists the live rules whose ids start with `prefix`.
-    pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
+    pub async fn list(&self, prefix: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
         self.list_selected(prefix_request(prefix)).await
     }
 
     /// Lists at least the live rules whose hosts overlap `host`.
-    pub(crate) async fn list_for_host(
-        &self,
-        host: &str,
-    ) -> Result<Vec<FetchedRule>, CommandFailure> {
+    pub async fn list_for_host(&self, host: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
         self.list_selected(proto::ListRulesRequest { host: host.to_owned(), ..Default::default() })
             .await
     }
@@ -231,14 +228,14 @@ impl OrchestratorClient {
     }
 
     /// Lists the first page of the rule ids that start with `prefix`.
-    pub(crate) async fn rule_ids(&self, prefix: &str) -> Result<Vec<String>, CommandFailure> {
+    pub async fn rule_ids(&self, prefix: &str) -> Result<Vec<String>, CommandFailure> {
         let request = self.request(prefix_request(prefix));
         let page = self.ask(NOT_LISTED, self.rules().list_rules(request)).await?;
         Ok(page.rules.into_iter().filter_map(|stored| Some(stored.rule?.id)).collect())
     }
 
     /// Returns those of `rules` that can never match, each with a rule that takes all its requests.
-    pub(crate) async fn never_matching(
+    pub async fn never_matching(
         &self,
         rules: Vec<String>,
     ) -> Result<Vec<(String, String)>, CommandFailure> {
@@ -250,7 +247,7 @@ impl OrchestratorClient {
     }
 
     /// Subscribes to future changes of rules.
-    pub(crate) async fn watch(&self) -> Result<RuleChangeStream, CommandFailure> {
+    pub async fn watch(&self) -> Result<RuleChangeStream, CommandFailure> {
         let mut request = self.request(proto::WatchRulesRequest::default());
         request.metadata_mut().remove("grpc-timeout");
         let mut client = self.rules();
@@ -259,7 +256,7 @@ impl OrchestratorClient {
     }
 
     /// The remembered versions of a rule, newest first.
-    pub(crate) async fn history(&self, id: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
+    pub async fn history(&self, id: &str) -> Result<Vec<FetchedRule>, CommandFailure> {
         all_pages(async |page_token| {
             let request = proto::GetRuleHistoryRequest {
                 id: id.to_string(),
@@ -278,7 +275,7 @@ impl OrchestratorClient {
 
     /// Lists the rules that have changed since `revision`, with their contents at that revision.
     /// With `next_only`, lists only the rules that the following revision changed.
-    pub(crate) async fn changed_since(
+    pub async fn changed_since(
         &self,
         revision: u64,
         prefix: &str,
@@ -296,7 +293,7 @@ impl OrchestratorClient {
     }
 
     /// The commits since a time, or of the last hour, newest first.
-    pub(crate) async fn changes(
+    pub async fn changes(
         &self,
         since_ms: Option<u64>,
     ) -> Result<Vec<ListedCommit>, CommandFailure> {
@@ -395,14 +392,14 @@ pub(super) fn is_lost(status: &tonic::Status) -> bool {
 }
 
 /// A stream of rule changes, as they are committed.
-pub(crate) struct RuleChangeStream {
+pub struct RuleChangeStream {
     client: OrchestratorClient,
     stream: Streaming<proto::WatchRulesResponse>,
 }
 
 impl RuleChangeStream {
     /// The rules of the next commit; `None` when the orchestrator ended the watch.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<FetchedRule>>, CommandFailure> {
+    pub async fn next(&mut self) -> Result<Option<Vec<FetchedRule>>, CommandFailure> {
         let message = self.stream.message().await;
         let message = message
             .map_err(|status| self.client.failed("rule watch stream interrupted", &status))?;

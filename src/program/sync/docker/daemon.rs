@@ -22,11 +22,11 @@ use crate::sync::health::{SyncActivity, SyncHealth};
 use crate::sync::prefix::{NotWritten, PrefixWriter, SourceIdentity};
 
 /// A client of a Docker daemon, with the settings for translating its containers.
-pub(crate) struct Docker {
+pub struct Docker {
     api: Api,
-    pub(crate) addressing: Addressing,
-    pub(crate) choices: Choices,
-    pub(crate) files: TraefikFiles,
+    pub addressing: Addressing,
+    pub choices: Choices,
+    pub files: TraefikFiles,
     traefiks: Traefiks,
     /// Whether this process has brought the rules up to date at least once.
     has_started: bool,
@@ -34,7 +34,7 @@ pub(crate) struct Docker {
 
 impl Docker {
     /// Creates a client for a daemon. `socket` is a path, or a `unix://` URL as in `DOCKER_HOST`.
-    pub(crate) fn at(socket: &str) -> Result<Docker, CommandFailure> {
+    pub fn at(socket: &str) -> Result<Docker, CommandFailure> {
         let path = socket.strip_prefix("unix://").unwrap_or(socket);
         if path.contains("://") {
             let cause =
@@ -57,7 +57,7 @@ impl Docker {
     }
 
     /// Queries the identity that distinguishes this daemon from others.
-    pub(crate) async fn source(&self) -> Result<SourceIdentity, CommandFailure> {
+    pub async fn source(&self) -> Result<SourceIdentity, CommandFailure> {
         let info: Value = self.api.get("/info").await.map_err(|refused| {
             CommandFailure::failed("failed to connect to the Docker daemon")
                 .evidence(refused.why)
@@ -79,7 +79,7 @@ impl Docker {
 
     /// Keeps the rules in sync with the containers. Returns only after a permanent failure, such as
     /// another source owning the prefix.
-    pub(crate) async fn follow(&mut self, prefix: &mut PrefixWriter, ids: &str) -> CommandFailure {
+    pub async fn follow(&mut self, prefix: &mut PrefixWriter, ids: &str) -> CommandFailure {
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut logged = String::new();
         let health = prefix.shared().health.clone();

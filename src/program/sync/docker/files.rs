@@ -16,7 +16,7 @@ type Texts = Vec<(PathBuf, Result<String, String>)>;
 
 /// The Traefik files that are named on the command line.
 #[derive(Default)]
-pub(crate) struct TraefikFiles {
+pub struct TraefikFiles {
     static_file: Option<PathBuf>,
     dynamic: Vec<PathBuf>,
     in_use: Texts,
@@ -28,7 +28,7 @@ pub(crate) struct TraefikFiles {
 
 impl TraefikFiles {
     /// Reads the files for the first time.
-    pub(crate) fn read(
+    pub fn read(
         static_file: Option<&Path>,
         dynamic: &[PathBuf],
     ) -> Result<TraefikFiles, CommandFailure> {

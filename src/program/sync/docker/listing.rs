@@ -8,12 +8,12 @@ use tradewind_import::docker::instance::{is_traefik, words};
 
 /// How nodes reach containers.
 #[derive(Default)]
-pub(crate) struct Addressing {
+pub struct Addressing {
     /// The network whose addresses are used, unless labels name one.
-    pub(crate) network: Option<String>,
+    pub network: Option<String>,
     /// The address of the Docker host. If set, nodes reach containers through their published
     /// ports.
-    pub(crate) published_at: Option<String>,
+    pub published_at: Option<String>,
 }
 
 /// A response to `/containers/json`.

@@ -1,8 +1,8 @@
 //! Follows the containers of a Docker daemon, together with the configuration of the Traefik that
 //! served them.
 
-pub(crate) mod daemon;
-pub(crate) mod files;
+pub mod daemon;
+pub mod files;
 
 mod listing;
 mod traefiks;

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Finds the API server. It tries the given kubeconfig, then the cluster that this process runs in,
 /// and then `~/.kube/config`.
-pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, CommandFailure> {
+pub fn find(kubeconfig: Option<&Path>) -> Result<Api, CommandFailure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some(path) = kubeconfig {
         return kubeconfig::api(path);

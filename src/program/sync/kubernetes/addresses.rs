@@ -20,14 +20,14 @@ const MAX_ADDRESSES: usize = 16;
 
 /// Where the published addresses come from.
 #[derive(Clone, Debug)]
-pub(crate) enum Publish {
+pub enum Publish {
     Service { namespace: String, name: String },
     Addresses(Vec<PublishedAddress>),
 }
 
 /// An address at which clients reach the nodes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PublishedAddress {
+pub enum PublishedAddress {
     Ip(IpAddr),
     Hostname(String),
 }
@@ -48,7 +48,7 @@ fn in_order(addresses: impl Iterator<Item = PublishedAddress>) -> Vec<PublishedA
 
 impl PublishedAddress {
     /// Reads an IP address or a host name, without a port.
-    pub(crate) fn parse(text: &str) -> Option<PublishedAddress> {
+    pub fn parse(text: &str) -> Option<PublishedAddress> {
         if let Ok(ip) = text.parse() {
             return Some(PublishedAddress::Ip(ip));
         }

@@ -64,11 +64,7 @@ struct Reliance {
 impl Kubernetes {
     /// Keeps the rules in sync with the objects of the cluster. Returns when a write is refused for
     /// good, for example because the prefix belongs to another source.
-    pub(crate) async fn follow(
-        &self,
-        prefix: &mut PrefixWriter,
-        now: fn() -> WallTime,
-    ) -> CommandFailure {
+    pub async fn follow(&self, prefix: &mut PrefixWriter, now: fn() -> WallTime) -> CommandFailure {
         let (sender, mut changes) = mpsc::channel(MAX_QUEUED_CHANGES);
         let mut tasks = JoinSet::new();
         let mut follower = self.start(prefix, &sender, now, &mut tasks);

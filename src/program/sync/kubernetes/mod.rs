@@ -1,7 +1,7 @@
 //! `sync kubernetes`: follows the routes, Ingresses and ready endpoints of a Kubernetes API server.
 
 mod acceptance;
-pub(crate) mod access;
+pub mod access;
 mod addresses;
 mod backoff;
 mod certificates;
@@ -13,7 +13,7 @@ mod follower;
 mod gateway_addresses;
 mod gateway_choice;
 mod gateway_classes;
-pub(crate) mod gateway_services;
+pub mod gateway_services;
 mod gateway_status;
 mod gateway_verdicts;
 mod kubeconfig;
@@ -44,21 +44,18 @@ use super::prefix::SourceIdentity;
 use crate::console::failure::CommandFailure;
 
 /// An API server, and the controller whose gateways and ingresses are followed.
-pub(crate) struct Kubernetes {
-    pub(crate) api: Api,
+pub struct Kubernetes {
+    pub api: Api,
     controller: String,
-    pub(crate) choices: Choices,
-    pub(crate) duties: SyncTasks,
-    pub(crate) allows_external_names: bool,
+    pub choices: Choices,
+    pub duties: SyncTasks,
+    pub allows_external_names: bool,
 }
 
 impl Kubernetes {
     /// Finds the API server that a kubeconfig names, or the API server of the cluster that this
     /// process runs in.
-    pub(crate) fn find(
-        kubeconfig: Option<&Path>,
-        controller: &str,
-    ) -> Result<Kubernetes, CommandFailure> {
+    pub fn find(kubeconfig: Option<&Path>, controller: &str) -> Result<Kubernetes, CommandFailure> {
         Ok(Kubernetes {
             api: access::find(kubeconfig)?,
             controller: controller.to_owned(),
@@ -69,7 +66,7 @@ impl Kubernetes {
     }
 
     /// Identifies the cluster by the UID of its `kube-system` namespace.
-    pub(crate) async fn source(&self) -> Result<SourceIdentity, CommandFailure> {
+    pub async fn source(&self) -> Result<SourceIdentity, CommandFailure> {
         let read = || self.api.get("/api/v1/namespaces/kube-system");
         let mut found = read().await;
         if found.as_ref().is_err_and(ApiRequestError::is_forbidden) {

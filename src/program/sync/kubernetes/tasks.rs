@@ -33,11 +33,11 @@ use crate::sync::prefix::{PrefixWriter, SharedPrefix};
 /// The work besides routing that the flags ask for: addresses, Services of Gateways and TLS
 /// Secrets.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SyncTasks {
-    pub(crate) publish: Option<Publish>,
-    pub(crate) gateway_services: Option<GatewayServices>,
-    pub(crate) serves_secrets: bool,
-    pub(crate) default_certificate: Option<SecretName>,
+pub struct SyncTasks {
+    pub publish: Option<Publish>,
+    pub gateway_services: Option<GatewayServices>,
+    pub serves_secrets: bool,
+    pub default_certificate: Option<SecretName>,
 }
 
 /// The channels to and from the tasks that run the duties.
@@ -55,7 +55,7 @@ pub(super) struct RunningDuties {
 
 impl SyncTasks {
     /// Refuses `--secrets` if private keys would travel in clear text.
-    pub(crate) fn check(&self, prefix: &PrefixWriter) -> Result<(), CommandFailure> {
+    pub fn check(&self, prefix: &PrefixWriter) -> Result<(), CommandFailure> {
         if self.serves_secrets { prefix.shared().client.check_encrypted() } else { Ok(()) }
     }
 

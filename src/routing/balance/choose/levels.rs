@@ -52,7 +52,7 @@ pub struct Levels {
     /// 0.0, it is used only when no target is left.
     pub(crate) spill_below: f64,
     /// The first level that has a target with a weight.
-    pub(crate) first: Level,
+    pub first: Level,
 }
 
 impl Level {

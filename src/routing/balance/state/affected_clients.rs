@@ -87,7 +87,7 @@ impl AffectedClient {
     }
 
     /// The hash of the path.
-    pub(crate) fn path(self) -> u32 {
+    pub fn path(self) -> u32 {
         self.0 as u32
     }
 

@@ -199,7 +199,7 @@ impl Selector {
     }
 
     /// Adds the service time of a response head to the rule's distribution.
-    pub(crate) fn sample(&self, service_ms: f64, now: Moment) {
+    pub fn sample(&self, service_ms: f64, now: Moment) {
         let durations = &self.history().durations;
         durations.add(service_ms, now);
         self.profile.store(durations.profile.load());

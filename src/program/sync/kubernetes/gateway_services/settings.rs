@@ -9,15 +9,15 @@ use tradewind_import::kubernetes::api::object::Object;
 use tradewind_model::rule::ports::{PORTS_PER_NODE, is_port_name};
 
 #[derive(Clone, Debug)]
-pub(crate) struct GatewayServices {
-    pub(crate) template: Template,
-    pub(crate) ports: PortRange,
+pub struct GatewayServices {
+    pub template: Template,
+    pub ports: PortRange,
 }
 
 /// The settings that the Services of all Gateways share.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Template {
+pub struct Template {
     /// The namespace of the nodes' Service.
     pub(crate) namespace: String,
     /// The name of the nodes' Service.
@@ -29,7 +29,7 @@ pub(crate) struct Template {
 
 /// A range of named ports.
 #[derive(Clone, Debug)]
-pub(crate) struct PortRange {
+pub struct PortRange {
     name: String,
     pub(super) count: usize,
 }
