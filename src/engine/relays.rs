@@ -11,6 +11,7 @@
 pub mod detours;
 pub mod directory;
 pub mod health;
+pub mod parent_health;
 pub mod parents;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -175,6 +175,15 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
+/// Returns the period over which a fleet of this size spreads its attempts to reconnect.
+pub fn reconnect_spread(nodes: usize) -> Duration {
+    Duration::from_secs(1).mul_f64(nodes as f64 / RECONNECTS_PER_SECOND)
+}
+
+/// The number of nodes that may reconnect per second. An orchestrator can handle several times as
+/// many.
+const RECONNECTS_PER_SECOND: f64 = 1_000.0;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,6 +17,7 @@
 
 #![warn(missing_docs)]
 
+pub mod hash;
 pub mod ledger;
 pub mod protocol;
 pub mod reports;

@@ -4,6 +4,7 @@
 //! invariants that are stated on the fields, so later code does not check them again.
 
 pub mod balance;
+pub mod cache;
 pub mod condition;
 mod filter;
 pub mod given;
@@ -15,6 +16,9 @@ pub mod ports;
 pub mod rate_limit;
 mod retry;
 pub mod rollout;
+pub mod scaling;
+pub mod session_cookies;
+pub mod sets;
 pub mod target;
 pub mod target_trust;
 pub mod template;

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, reason = "only tests and benchmarks call these")]
 
+pub mod outlines;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tradewind_engine::port::{Expected, OverrideWrite};
-use tradewind_engine::protection::warnings::{FilterComparison, lost_protection};
+use tradewind_engine::protection::loss::{FilterComparison, lost_protection};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::ledger::rule_set::{Effective, Origin, RuleSet};

@@ -25,8 +25,8 @@ use tradewind_model::rule::outline::{OutlineReader, RuleChange};
 
 use super::history_entry::SUPERSEDED;
 use super::sequencer::{Commits, HistoryKind, RuleHistoryEntry};
+use crate::protection::loss::{FilterComparison, lost_protection};
 use crate::protection::prerequisites::ready;
-use crate::protection::warnings::{FilterComparison, lost_protection};
 use crate::times::TIMES;
 
 /// The commit message in the history entry of an override.

@@ -513,14 +513,6 @@ fn is_same_node(one: &Hello, other: &Hello) -> bool {
     stripped(one) == stripped(other)
 }
 
-/// Returns the period over which a fleet of this size spreads its attempts to reconnect.
-pub fn reconnect_spread(nodes: usize) -> Duration {
-    Duration::from_secs(1).mul_f64(nodes as f64 / RECONNECTS_PER_SECOND)
-}
-
-/// The number of nodes that may reconnect per second. An orchestrator can handle several times as
-/// many.
-const RECONNECTS_PER_SECOND: f64 = 1_000.0;
 /// The number of known nodes that must reconnect after a start for `StartupBarrier` to let writes
 /// pass early.
 const AWAITED_NODES: usize = 3;

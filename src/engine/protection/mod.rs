@@ -4,6 +4,7 @@
 //! extracts them from the rules' bytes. Whether a request is let in is decided in `proxy`.
 
 pub mod auth_services;
+pub mod loss;
 pub mod order;
 pub mod scope;
 pub mod warnings;

@@ -3,8 +3,8 @@
 use tradewind_model::moment::Moment;
 
 use super::issuer::Receipt;
-use crate::fleet::followers::{Follower, Followers, reconnect_spread};
-use crate::times::TIMES;
+use crate::fleet::followers::{Follower, Followers};
+use crate::times::{TIMES, reconnect_spread};
 
 /// The limit on the names in one list. Further nodes are only counted.
 pub(crate) const MAX_NAMES: usize = 100;

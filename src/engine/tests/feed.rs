@@ -4,7 +4,7 @@ use rand::SeedableRng;
 
 use super::*;
 use crate::config::Pace;
-use crate::fleet::followers::reconnect_spread;
+use crate::times::reconnect_spread;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,6 +1,7 @@
-//! Claims about the parents that an orchestrator lists, and about their probes.
+//! Claims about the parents that an orchestrator lists.
 
 use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{Hello, Report};
 use tradewind_model::samples::{at, hello, report, s};
 
@@ -47,25 +48,4 @@ fn cache_parents_change_only_after_drain_or_long_outage() {
     let draining = Report { draining: true, ..report(1) };
     followers.report(&NodeId::parse("sin01").unwrap(), streams[1], draining, at(1), s(61));
     assert_eq!(names(&followers, s(61)), range(2..18));
-}
-
-#[test]
-fn idle_healthy_cache_parent_is_not_probed() {
-    let mut health = ParentHealth::new(0.0, s(0));
-    assert!(!health.begin_probe(s(1_000)));
-    health.requested(s(1_000));
-    assert!(health.begin_probe(s(1_000)));
-    health.suspect();
-    assert!(!health.begin_probe(s(1_000)), "one probe at a time");
-    health.probed(Ok(false), s(1_000));
-    assert!(!health.begin_probe(s(1_001)));
-
-    health.suspect();
-    assert!(health.begin_probe(s(1_001)));
-    health.probed(Err("timeout"), s(1_002));
-    assert_eq!(health.state(), RelayState::Unreachable);
-    assert!(health.begin_probe(s(2_000)));
-    health.probed(Ok(false), s(2_000));
-    assert_eq!(health.state(), RelayState::Serving);
-    assert!(!health.begin_probe(s(3_000)));
 }

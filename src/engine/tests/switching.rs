@@ -9,7 +9,7 @@ use rand::SeedableRng;
 
 use super::*;
 use crate::config::Pace;
-use crate::fleet::followers::reconnect_spread;
+use crate::times::reconnect_spread;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::warnings::{FilterComparison, lost_protection};
+use tradewind_engine::protection::loss::{FilterComparison, lost_protection};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;

@@ -9,19 +9,11 @@ use std::io;
 
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
-use tradewind_control::wire::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
+use tradewind_control::wire::grpc_status::{
+    METADATA_DRAIN, NOT_GRPC, REASON_REVOKED, causes, is_not_grpc,
+};
 
 use crate::view::Revocation;
-
-/// The advice for an operator when the server does not speak gRPC.
-pub const NOT_GRPC: &str = "the server does not speak gRPC; --orchestrator must point to the \
-    orchestrator's gRPC port (7400 by default) without TLS, not to its HTTP port";
-/// The start of tonic's error message for a response without a gRPC status. Only the text
-/// identifies this error, because it has no type or code.
-const NO_GRPC_STATUS: &str = "grpc-status header missing";
-/// The start of tonic's error message for a body that is not gRPC. Only the text identifies this
-/// error, because it has no type or code.
-const NO_GRPC_MESSAGE: &str = "protocol error";
 
 /// Why a follow stream could not be opened, or ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,19 +121,4 @@ impl FollowFailure {
 /// Whether the orchestrator refuses this node's certificate as revoked.
 fn is_revoked(status: &Status) -> bool {
     status.get_details_error_info().is_some_and(|info| info.reason == REASON_REVOKED)
-}
-
-/// Whether the server speaks another protocol: HTTP without gRPC, or no HTTP/2.
-pub fn is_not_grpc(status: &Status) -> bool {
-    let message = status.message();
-    let is_broken = |error: &h2::Error| error.is_library() && error.is_go_away();
-    status.code() == Code::Unimplemented
-        || message.starts_with(NO_GRPC_STATUS)
-        || message.starts_with(NO_GRPC_MESSAGE)
-        || causes(status).filter_map(|error| error.downcast_ref::<h2::Error>()).any(is_broken)
-}
-
-/// Iterates over an error and its chain of sources.
-fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |error| (*error).source())
 }

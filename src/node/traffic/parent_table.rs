@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::sync::{Notify, watch};
-use tradewind_engine::relays::parents::ParentHealth;
+use tradewind_engine::relays::parent_health::ParentHealth;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, NextStep};
 use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
+use tradewind_engine::protection::loss::{UNENFORCED_REMEDY, unenforced_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;

@@ -20,10 +20,9 @@ use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
 use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_engine::protection::loss::{FilterComparison, Loss, lost_protection};
 use tradewind_engine::protection::scope::ServedHosts;
-use tradewind_engine::protection::warnings::{
-    FilterComparison, Loss, Warning, applies_nowhere, lost_protection, removed_protection,
-};
+use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;

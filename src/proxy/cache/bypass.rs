@@ -2,8 +2,8 @@
 
 use http::{HeaderMap, HeaderName, Method, request};
 use http_body::Body;
+use tradewind_model::rule::cache::CacheFilter;
 use tradewind_routing::cache::conditions;
-use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::store::CacheStore;

@@ -4,8 +4,8 @@
 //! is missing from the list therefore cannot put a personal page into the cache.
 
 use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
+use tradewind_model::rule::session_cookies::SessionCookies;
 use tradewind_platform::telemetry::counters::cache::CacheCounters;
-use tradewind_routing::cache::session_cookies::SessionCookies;
 use tradewind_rules::filters::cookie_pairs;
 
 use crate::transport::fields::headers;

@@ -13,9 +13,9 @@ use http::uri::PathAndQuery;
 use tokio::time::{Instant, timeout};
 use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_model::reports::cache_traffic::CacheResult;
+use tradewind_model::rule::cache::CacheFilter;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::unstored::Unstored;
 use tradewind_routing::matching::table::Matched;
 

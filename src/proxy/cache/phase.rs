@@ -9,10 +9,10 @@ use std::sync::Arc;
 use http::header::COOKIE;
 use http::{HeaderMap, Response};
 use tradewind_model::reports::cache_traffic::CacheResult;
-use tradewind_routing::balance::sets::SetNumber;
+use tradewind_model::rule::cache::CacheFilter;
+use tradewind_model::rule::sets::SetNumber;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::unstored::Unstored;
 use tradewind_routing::cache::{tags, terms};
 

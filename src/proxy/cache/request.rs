@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use tradewind_model::moment::Moment;
-use tradewind_routing::balance::sets::SetNumber;
+use tradewind_model::rule::cache::CacheFilter;
+use tradewind_model::rule::sets::SetNumber;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::terms;
 
 use super::slice::Slice;

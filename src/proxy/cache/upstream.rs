@@ -1,10 +1,10 @@
 //! Sends the cache's fetches to a parent or to a target.
 
 use http::{HeaderValue, Response};
+use tradewind_model::hash;
 use tradewind_model::protocol::required_purges::RequiredPurges;
-use tradewind_routing::balance::hash;
+use tradewind_model::rule::cache::ParentChoice;
 use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::settings::ParentChoice;
 
 use super::parent_query::ParentQuery;
 use super::request::KeyedRequest;

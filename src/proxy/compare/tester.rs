@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode};
 use tokio::time::{Instant, timeout};
+use tradewind_model::hash;
 use tradewind_model::rule::{Probe, Scheme};
-use tradewind_routing::balance::hash;
 
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, url};

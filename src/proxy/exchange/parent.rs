@@ -3,7 +3,7 @@
 
 use http::header::HeaderValue;
 use tradewind_model::ids::NodeId;
-use tradewind_routing::cache::settings::ParentChoice;
+use tradewind_model::rule::cache::ParentChoice;
 
 use crate::transport::fields::parent_headers::ParentResult;
 

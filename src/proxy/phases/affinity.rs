@@ -1,8 +1,8 @@
 //! The key by which a rule with a hash policy selects its target.
 
 use http::header::HeaderValue;
+use tradewind_model::hash;
 use tradewind_model::rule::{Balance, HashKey};
-use tradewind_routing::balance::hash;
 use tradewind_rules::filters::cookie;
 
 use crate::exchange::Exchange;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use http::Response;
 use http::header::{HeaderMap, HeaderValue};
+use tradewind_model::reports::latency::Availability;
 use tradewind_model::reports::rule_counts::RuleCounter;
-use tradewind_routing::balance::Availability;
 use tradewind_rules::filters::delegation::{Delegation, ReplayHeaders};
 use tradewind_rules::filters::replay_header::{ReplayInstruction, asks_for_replay, instructions};
 

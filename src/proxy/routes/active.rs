@@ -14,20 +14,18 @@ use std::sync::{Arc, OnceLock};
 use http::HeaderMap;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::latency::AddressLatency;
+use tradewind_model::reports::latency::{AddressLatency, Availability};
 use tradewind_model::reports::outcome_counts::{ObservedTraffic, TargetError};
 use tradewind_model::reports::traffic::RequestStats;
+use tradewind_model::rule::sets::SetNumber;
 use tradewind_model::rule::{Balance, Rule, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 use tradewind_routing::balance::budget::Budget;
 use tradewind_routing::balance::levels::{Level, keeps_client};
 use tradewind_routing::balance::pick::{Candidate, LastResortScope};
-use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
-use tradewind_routing::balance::{
-    Availability, RuleCells, RuleGroup, Selector, Shortlist, TargetCell,
-};
+use tradewind_routing::balance::{RuleCells, RuleGroup, Selector, Shortlist, TargetCell};
 use tradewind_routing::matching::table::Route;
 use tradewind_rules::filters::cookies;
 

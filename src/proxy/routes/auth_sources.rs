@@ -12,7 +12,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::login::{AuthFault, AuthProblem, KeySource, User};
 use tradewind_model::moment::Moment;
-use tradewind_routing::balance::Availability;
+use tradewind_model::reports::latency::Availability;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 
 use super::active::Upstream;

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use tradewind_model::hash;
 use tradewind_model::lock::Locked;
-use tradewind_routing::balance::hash;
 use tradewind_routing::role::history::CheckResult::{Error, Other, Pass, Silent, Unknown};
 use tradewind_routing::role::history::RoleReport;
 

@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
+use tradewind_model::hash;
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::rule::Timeouts;
-use tradewind_routing::balance::hash;
 
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::routes::health_report::FailingChecks;

@@ -12,10 +12,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
-
-use crate::upstream::stream::TargetStream;
 
 /// A connection with a simulated distance.
 pub struct Delayed<T> {
@@ -37,6 +34,16 @@ struct DelayLine {
 }
 
 impl<T> Delayed<T> {
+    /// The connection without the delay.
+    pub fn inner(&self) -> &T {
+        &self.inner
+    }
+
+    /// The connection without the delay.
+    pub fn inner_mut(&mut self) -> &mut T {
+        &mut self.inner
+    }
+
     /// Wraps `inner` with a fixed one-way delay, so a round trip takes twice as long.
     pub fn new(inner: T, delay: Duration) -> Delayed<T> {
         Delayed::varying(inner, move || delay)
@@ -55,20 +62,6 @@ impl<T> Delayed<T> {
             read_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
             write_timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
         }
-    }
-}
-
-impl<T: TargetStream> TargetStream for Delayed<T> {
-    fn carrier(&self) -> Option<&TcpStream> {
-        self.inner.carrier()
-    }
-
-    fn reset_on_drop(&mut self) {
-        self.inner.reset_on_drop();
-    }
-
-    fn missed_acknowledgements(&self) -> Option<u32> {
-        self.inner.missed_acknowledgements()
     }
 }
 

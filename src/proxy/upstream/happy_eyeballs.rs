@@ -120,11 +120,10 @@ pub const STAGGER: Duration = Duration::from_millis(250);
 mod tests {
     use std::cell::RefCell;
     use std::future::Ready;
+    use std::io::ErrorKind;
     use std::net::SocketAddr;
 
     use super::*;
-    use crate::transport::failure::RequestFailure;
-
     #[test]
     fn connections_rotate_over_addresses_of_same_family() {
         let v4 = |last| IpAddr::from([192, 0, 2, last]);
@@ -138,15 +137,15 @@ mod tests {
     }
 
     /// The result of an attempt after so many milliseconds; `None`: no result.
-    type AttemptOutcome = Option<(u64, Result<(), RequestFailure>)>;
+    type AttemptOutcome = Option<(u64, Result<(), ErrorKind>)>;
 
-    const REFUSED: Result<(), RequestFailure> = Err(RequestFailure::ConnectRefused);
+    const REFUSED: Result<(), ErrorKind> = Err(ErrorKind::ConnectionRefused);
 
     /// Connects to addresses with these results; returns the first connection and its time, the
     /// start of each attempt, and the addresses that are left.
     async fn race(
         outcomes: &[AttemptOutcome],
-    ) -> (Result<u16, RequestFailure>, u128, Vec<u128>, Vec<u16>) {
+    ) -> (Result<u16, ErrorKind>, u128, Vec<u128>, Vec<u16>) {
         race_with(outcomes, outcomes.len(), &mut None::<Pin<Box<Ready<_>>>>).await
     }
 
@@ -155,7 +154,7 @@ mod tests {
         outcomes: &[AttemptOutcome],
         known: usize,
         more: &mut Option<Pin<Box<impl Future<Output = Vec<SocketAddr>>>>>,
-    ) -> (Result<u16, RequestFailure>, u128, Vec<u128>, Vec<u16>) {
+    ) -> (Result<u16, ErrorKind>, u128, Vec<u128>, Vec<u16>) {
         let all = 0..u16::try_from(known).unwrap();
         let mut addresses: Vec<_> = all.map(|port| ([192, 0, 2, 1], port).into()).collect();
         let (begun, asked) = (Instant::now(), RefCell::new(Vec::new()));
@@ -198,11 +197,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn returns_last_error_when_all_addresses_fail() {
-        let unknown = Err(RequestFailure::NameUnknown);
+        let unknown = Err(ErrorKind::NotFound);
         let raced = race(&[Some((300, REFUSED)), Some((10, unknown))]).await;
-        assert_eq!(raced, (Err(RequestFailure::ConnectRefused), 300, vec![0, 250], vec![]));
+        assert_eq!(raced, (Err(ErrorKind::ConnectionRefused), 300, vec![0, 250], vec![]));
         let raced = race(&[Some((9, unknown))]).await;
-        assert_eq!(raced, (Err(RequestFailure::NameUnknown), 9, vec![0], vec![]), "the only one");
+        assert_eq!(raced, (Err(ErrorKind::NotFound), 9, vec![0], vec![]), "the only one");
     }
 
     #[tokio::test(start_paused = true)]
@@ -226,7 +225,7 @@ mod tests {
         assert_eq!(raced, (Ok(0), 270, vec![0], vec![]), "a slow attempt is not cancelled");
 
         let raced = race_with(&[Some((1, REFUSED))], 1, &mut found(&[])).await;
-        assert_eq!(raced, (Err(RequestFailure::ConnectRefused), 31, vec![0], vec![]));
+        assert_eq!(raced, (Err(ErrorKind::ConnectionRefused), 31, vec![0], vec![]));
 
         let mut unused = found(&[1]);
         let raced = race_with(&[good], 1, &mut unused).await;

@@ -5,6 +5,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tradewind_platform::net::tcp;
 
+use crate::upstream::distance::Delayed;
+
 pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin {
     /// Makes dropping the stream reset the connection instead of closing it (RFC 9293, section
     /// 3.5.2).
@@ -24,6 +26,20 @@ pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin {
     /// Returns the TCP socket if no layer transforms the bytes, so that it can be used for I/O.
     fn socket(&self) -> Option<&TcpStream> {
         None
+    }
+}
+
+impl<T: TargetStream> TargetStream for Delayed<T> {
+    fn carrier(&self) -> Option<&TcpStream> {
+        self.inner().carrier()
+    }
+
+    fn reset_on_drop(&mut self) {
+        self.inner_mut().reset_on_drop();
+    }
+
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        self.inner().missed_acknowledgements()
     }
 }
 

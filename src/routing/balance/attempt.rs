@@ -14,6 +14,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::Outlier;
+use tradewind_model::rule::sets::SetNumber;
 
 pub use self::hangs::HangStep;
 pub(crate) use self::hangs::LASTING_HANG;
@@ -27,7 +28,7 @@ use super::estimate::{MAX_MS, MIN_MS};
 use super::state::affected_clients::AffectedClient;
 use super::state::cell::TargetCell;
 use super::state::ejection::{Ejected, EjectionState};
-use super::state::selector::{Selector, SetNumber};
+use super::state::selector::Selector;
 
 /// One attempt of a request at a target.
 ///

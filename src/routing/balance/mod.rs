@@ -157,7 +157,6 @@
 mod attempt;
 mod choose;
 pub(crate) mod estimate;
-pub(crate) mod scaling;
 pub(crate) mod state;
 
 pub mod budget;
@@ -169,8 +168,6 @@ pub mod sticky;
 
 #[cfg(test)]
 mod tests;
-
-pub use tradewind_model::reports::latency::Availability;
 
 pub(crate) use self::attempt::LASTING_HANG;
 pub use self::attempt::{Attempt, HangStep, RequestTraits, remaining_work};
@@ -184,4 +181,4 @@ pub use self::state::group::RuleGroup;
 pub use self::state::prior;
 pub use self::state::readings::Readings;
 pub use self::state::rule_cells::RuleCells;
-pub use self::state::selector::{Selector, SetNumber};
+pub use self::state::selector::Selector;

@@ -6,13 +6,13 @@ use proptest::prelude::*;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
+use tradewind_model::reports::latency::{Availability, LatencyInfoRow, LatencySource};
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::{Balance, HashKey, Outlier};
 
 use super::pick::{Candidate, Criteria, NoneReady, Picked, Steering};
 use super::prior::{PeerReport, triangulate};
-use super::{Attempt, Availability, Selector, TargetCell};
+use super::{Attempt, Selector, TargetCell};
 use crate::samples::{FAILURE, SUCCESS, exchange, ms, seen_by};
 
 mod by_rule;

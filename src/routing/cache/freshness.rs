@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::header::{AGE, DATE, EXPIRES};
 use http::{HeaderMap, StatusCode};
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::rule::cache::{DEFAULT_ERROR_TTL, MAX_UNCONFIRMED};
 
 use super::directives::Directives;
 use super::fields::{date, members, seconds};
@@ -15,16 +16,9 @@ use super::fields::{date, members, seconds};
 /// How long a stale response may be served in place of a failure, if neither the response nor its
 /// rule sets a time.
 const DEFAULT_STALE_IF_ERROR: Duration = Duration::from_hours(1);
-/// The longest time for which a response is used without revalidation. Purge logs are not kept any
-/// longer.
-pub const MAX_UNCONFIRMED: Duration = Duration::from_hours(30 * 24);
 /// The longest time for which a response is used without revalidation, at a node that may be
 /// missing purges.
 const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_secs(60);
-
-/// The default limit on the lifetime of error responses. Applications often set a long lifetime
-/// before they know that the request fails.
-const DEFAULT_ERROR_TTL: Duration = Duration::from_secs(5);
 
 /// When a response was requested and received.
 #[derive(Clone, Copy, Debug)]

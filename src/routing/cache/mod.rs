@@ -3,13 +3,11 @@
 //! They follow RFC 9111, RFC 9213 and RFC 5861. Begin with `terms`. The store and the request path
 //! are in `proxy/cache/`.
 
-pub mod settings;
 pub mod terms;
 
 pub mod credentials;
 mod directives;
 pub mod freshness;
-pub mod session_cookies;
 pub mod tags;
 pub mod unstored;
 pub mod vary;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::cache::ParentChoice;
 
-use super::settings::ParentChoice;
 use crate::balance::hash::mix;
 
 /// The number of parents that a miss tries in turn before it goes to the target.

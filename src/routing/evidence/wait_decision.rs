@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 
-use crate::balance::{Availability, TargetCell};
+use crate::balance::TargetCell;
 
 /// How long a request waits for a connection: as long as HAProxy's usual four tries of 5 s.
 pub const MAX_CONNECT_WAIT: Duration = Duration::from_secs(20);

@@ -11,15 +11,15 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_model::hash;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::TARGETS_PER_RULE;
 use tradewind_model::rule::pool::{PoolEntry, TargetOrigin, UsedPools};
+use tradewind_model::rule::scaling::{MAX_WEIGHT, common_factor};
+use tradewind_model::rule::sets::SetName;
 use tradewind_model::rule::{Action, Rule, Target, TargetAddress};
 
 use super::members::Pools;
-use crate::balance::hash;
-use crate::balance::scaling::{MAX_WEIGHT, common_factor};
-use crate::balance::sets::SetName;
 
 /// A bit that is set in every `TargetOrigin::number`, so that the value cannot be mistaken for a
 /// list index.

@@ -10,10 +10,10 @@ use std::sync::OnceLock;
 use std::time::Instant;
 
 use http::header::HeaderValue;
+use tradewind_model::hash;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::rate_limit::{BucketId, RateLimit};
 use tradewind_model::rule::{RequestValue, TemplatePart};
-use tradewind_routing::balance::hash;
 
 use super::received_request::{ReceivedRequest, cookie};
 use super::{client_name, template};

@@ -1,12 +1,10 @@
-//! Tests that span several modules: the manual, defaults, hints, and selection by written rules.
+//! Tests that span several modules: the manual, defaults and hints.
 
 pub(crate) mod any_rule;
 mod empty_lists;
 mod field_tables;
-mod levels;
 pub(crate) mod manual_examples;
 mod rule_defaults;
 mod rule_hints;
 mod rules_manual;
 mod schema_fields;
-mod sticky;

@@ -2,17 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use http::header::CACHE_CONTROL;
-use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::Value;
-use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::rule::cache::{CacheFilter, DEFAULT_ERROR_TTL};
 use tradewind_model::rule::{Filter, Rule};
-use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::freshness::Timing;
-use tradewind_routing::cache::settings::CacheFilter;
-use tradewind_routing::cache::terms::{CacheRequest, Terms};
 
 use super::schema_fields::{RULE_DATA, SchemaField};
 use crate::wire::document::rule_data_from_json;
@@ -120,25 +113,10 @@ fn parsed(data: &Value) -> Rule {
 
     for filter in &mut rule.filters {
         if let Some(cache) = filter.settings::<CacheFilter>() {
-            let error_ttl = Some(error_lifetime(cache));
+            let error_ttl = Some(cache.error_ttl.unwrap_or(DEFAULT_ERROR_TTL));
             *filter = Filter::Other(Arc::new(CacheFilter { error_ttl, ..cache.clone() }));
         }
     }
 
     rule
-}
-
-/// How long a cache keeps a 500 that asks to be kept for a day.
-fn error_lifetime(cache: &CacheFilter) -> Duration {
-    let now = Moment::START;
-    let timing = Timing { requested: now, received: now, wall: WallTime(0) };
-    let request =
-        CacheRequest { headers: &HeaderMap::new(), credentials: Credentials::None, ttl: None };
-    let status = StatusCode::INTERNAL_SERVER_ERROR;
-    let headers =
-        HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("max-age=86400"))]);
-
-    let terms = Terms::of(&request, status, &headers, timing).unwrap();
-    let freshness = terms.freshness.under_rule(status, None, cache.error_ttl);
-    Duration::from_secs(freshness.ttl_seconds(now).try_into().unwrap())
 }

@@ -6,7 +6,7 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::{CacheRequests, CacheResult, CacheSize};
 use tradewind_model::rule::Rule;
-use tradewind_routing::cache::settings::CacheFilter;
+use tradewind_model::rule::cache::CacheFilter;
 
 use super::document::rules::Label;
 use super::document::traffic::{Cache, CacheStats, CachedRule, Unstored};

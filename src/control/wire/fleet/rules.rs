@@ -13,9 +13,9 @@ use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::condition::Party;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{
-    Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
+    Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target,
+    TargetAddress, sets,
 };
-use tradewind_routing::balance::sets;
 use tradewind_rules::filters;
 use tradewind_rules::filters::delegation::Delegation;
 

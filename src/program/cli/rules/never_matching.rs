@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
+use tradewind_engine::protection::loss::{UNENFORCED_REMEDY, unenforced_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::text::plural::plural;

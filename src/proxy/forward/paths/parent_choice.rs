@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use tradewind_model::hash;
 use tradewind_model::moment::Moment;
-use tradewind_routing::balance::hash;
+use tradewind_model::rule::cache::ParentChoice;
 use tradewind_routing::cache::parents::{NoParent, Placement, RegionChoice};
-use tradewind_routing::cache::settings::ParentChoice;
 use tradewind_routing::path_health::AffectedRequests;
 
 use crate::routes::active::ActiveRoute;

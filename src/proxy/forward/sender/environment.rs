@@ -4,8 +4,8 @@
 use std::ops::Range;
 
 use rand::RngExt;
+use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::Balance;
-use tradewind_routing::balance::Availability;
 use tradewind_routing::balance::levels::Level;
 use tradewind_routing::path_health::{AffectedRequests, ForwardingPath};
 use tradewind_routing::plan::{

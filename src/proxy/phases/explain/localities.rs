@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::sets::SetName;
 use tradewind_model::text::plural::plural;
 use tradewind_routing::balance::explain::ExplainedLocality;
-use tradewind_routing::balance::sets::SetName;
 use tradewind_rules::wire::explanation::PlaceEntry;
 
 use super::targets::explanation;

@@ -7,16 +7,15 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::latency::AddressLatency;
+use tradewind_model::reports::latency::{AddressLatency, Availability};
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::pool::PoolName;
+use tradewind_model::rule::sets::SetName;
 use tradewind_model::rule::{Balance, TargetAddress};
-use tradewind_routing::balance::Availability;
 use tradewind_routing::balance::explain::{BalanceExplanation, Explained, explain};
 use tradewind_routing::balance::levels::{LeftOut, Level};
 use tradewind_routing::balance::penalty_reason::PenaltyReason;
 use tradewind_routing::balance::pick::{Candidate, Criteria};
-use tradewind_routing::balance::sets::SetName;
 
 use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
 use crate::routes::capacity::Occupancy;

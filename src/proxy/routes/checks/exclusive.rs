@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
+use tradewind_model::hash;
 use tradewind_model::lock::Locked;
-use tradewind_routing::balance::hash;
 use tradewind_routing::role::history::CheckResult;
 use tradewind_routing::role::{Election, InUse};
 

@@ -15,15 +15,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
+use tradewind_model::hash;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
-use tradewind_model::rule::CheckOptions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{
-    ActiveHealth, Filter, HostPattern, NAME_OF_HOST, Probe, Rule, Thresholds,
+    ActiveHealth, CheckOptions, Filter, HostPattern, NAME_OF_HOST, Probe, Rule, Thresholds,
 };
-use tradewind_routing::balance::{TargetCell, hash};
+use tradewind_routing::balance::TargetCell;
 
 use super::{HostCheck, PendingChecks, ProbeResults, RoleClaims, TargetCheck};
 use crate::upstream::endpoint::{Endpoint, TargetKey};

@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use tradewind_model::hash;
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Rule, Target};
+use tradewind_model::rule::{Rule, Target, sets};
+use tradewind_routing::balance::hash::quick;
 use tradewind_routing::balance::levels::Level;
-use tradewind_routing::balance::{TargetCell, hash, levels, sets};
+use tradewind_routing::balance::{TargetCell, levels};
 
 use super::RoutesState;
 use super::predecessors::PreviousTargets;
@@ -147,7 +149,7 @@ impl RoutesState {
         // Apply this rule's settings for the target.
         known.endpoint.learned.idle_limit.set_configured(target.idle_timeout);
         if !target.region.is_empty() {
-            known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
+            known.cell.set_region(quick(target.region.to_lowercase().as_bytes()));
         }
         if let Some(hint) = target.latency_hint {
             known.cell.hint(hint);
@@ -175,7 +177,7 @@ impl RoutesState {
     fn set_zones(&self, list: &TargetList, rule: &Rule) {
         for (index, upstream) in list.upstreams.iter().enumerate() {
             let target = &rule.targets()[list.target_index(index)];
-            let zone = target.zone.as_ref().map(|zone| hash::quick(zone.to_lowercase().as_bytes()));
+            let zone = target.zone.as_ref().map(|zone| quick(zone.to_lowercase().as_bytes()));
             upstream
                 .known
                 .cell

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::Availability;
+use tradewind_model::rule::sets::SetNumber;
 use tradewind_model::rule::{Balance, Outlier};
 
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::rule_cells::RuleCells;
-use crate::balance::state::selector::SetNumber;
 
 /// One target of a rule, or one replica of a target.
 ///

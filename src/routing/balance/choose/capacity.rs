@@ -6,13 +6,14 @@
 //! request stays with its first set.
 
 use rand::{Rng, RngExt};
+use tradewind_model::rule::sets::SetNumber;
 
 use super::candidate::LastResortScope;
 use super::eligible::Targets;
 use super::fitness::Fitness;
 use super::narrow::BalanceChoice;
 use super::sets::Turn;
-use crate::balance::state::selector::{Selector, SetNumber};
+use crate::balance::state::selector::Selector;
 
 /// The choice at a later priority, with the request's set and turn there.
 pub(super) type Overflow<'a> = (BalanceChoice<'a>, Option<SetNumber>, Option<Turn>);

@@ -6,6 +6,7 @@ use rand::Rng;
 use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
+use tradewind_model::rule::scaling::gcd;
 
 use super::candidate::{Candidate, Criteria};
 use super::draw::draw;
@@ -13,7 +14,6 @@ use super::fitness::Fitness;
 use super::hash::{self, HashClaim};
 use super::names::is_one_name;
 use super::sets::Turn;
-use crate::balance::scaling::gcd;
 use crate::balance::state::selector::Selector;
 
 /// Indexes of candidates.

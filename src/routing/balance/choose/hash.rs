@@ -11,13 +11,6 @@
 
 use super::candidate::Candidate;
 
-/// Hashes the bytes that identify a client or a target.
-pub fn identity(bytes: &[u8]) -> u64 {
-    let hash = blake3::hash(bytes);
-    let first: [u8; 8] = std::array::from_fn(|at| hash.as_bytes()[at]);
-    u64::from_le_bytes(first)
-}
-
 /// A hash that is cheap enough for every request. It is not collision-resistant.
 pub fn quick(bytes: &[u8]) -> u32 {
     let mix =
@@ -90,6 +83,7 @@ const MIN_LOAD_BOUND: f64 = 8.0;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::hash::identity;
     use tradewind_model::moment::Moment;
 
     use super::*;

@@ -10,10 +10,10 @@ use tradewind_model::limits::MAX_PRIORITY;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::balance::RegionPreference;
+use tradewind_model::rule::scaling::{MAX_WEIGHT, common_factor, gcd};
 use tradewind_model::rule::{Outlier, Rule, Target};
 
 use super::candidate::Candidate;
-use crate::balance::scaling::{MAX_WEIGHT, common_factor, gcd};
 
 const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 

@@ -15,6 +15,7 @@ use std::cmp::Reverse;
 
 use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::sets::SetNumber;
 use tradewind_model::rule::{Balance, Outlier};
 
 use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
@@ -22,7 +23,6 @@ use super::eligible::{Eligible, FEW_TARGETS, Targets};
 use super::fitness::Fitness;
 use super::levels::{Level, Levels, Weights, is_available};
 use super::names::{is_one_name, replicas_of, representatives};
-use crate::balance::state::selector::SetNumber;
 
 /// The state of one choice of a target, after the priorities in use have been determined.
 #[derive(Clone)]

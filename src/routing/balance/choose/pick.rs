@@ -6,12 +6,13 @@
 use rand::Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::Availability;
+use tradewind_model::rule::sets::SetNumber;
 
 pub use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
 use super::eligible::FEW_TARGETS;
 use super::levels::Levels;
 use super::narrow::BalanceChoice;
-use crate::balance::state::selector::{Selector, SetNumber};
+use crate::balance::state::selector::Selector;
 
 /// The result of choosing a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,6 +16,7 @@ use rand::{Rng, RngExt};
 use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
+use tradewind_model::rule::sets::SetNumber;
 
 use super::candidate::{Candidate, Criteria};
 use super::eligible::{Eligible, FEW_TARGETS, Targets};
@@ -25,7 +26,7 @@ use super::narrow::BalanceChoice;
 use super::pick::{ChosenSet, Picked, Steering, choose_set, pick};
 use super::sets::GOLDEN_RATIO;
 use crate::balance::estimate::locality::LocalityKey;
-use crate::balance::state::selector::{Selector, SetNumber};
+use crate::balance::state::selector::Selector;
 
 /// A cached list of one rule's eligible targets. It holds indexes, so it is valid for only one list
 /// of targets.

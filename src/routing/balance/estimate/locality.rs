@@ -5,13 +5,13 @@
 //! the samples stay valid when the number of targets changes.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::sets::SetNumber;
 
 use super::distance::is_nearby;
 use super::durations::{Durations, TOLERANCE, sample_interval_ms};
@@ -20,10 +20,6 @@ use super::fit::{CHANGE_EVIDENCE, FEW_SAMPLES, Fit, since_change};
 use super::history::{LatencySample, LocalityHistory};
 use super::shared::{DecayingCount, Float, SharedMoment};
 use super::silence::{RequestSilence, Stall};
-
-/// The number of a set of targets within its rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct SetNumber(pub(crate) NonZeroU16);
 
 /// What the latency policy knows about one rule.
 #[derive(Debug, Default)]

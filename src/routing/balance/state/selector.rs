@@ -9,13 +9,13 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::Guard;
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::sets::SetNumber;
 
 use super::cell::TargetCell;
 use super::group::Membership;
 use super::rule_cells::{RuleCells, SharedRuleCells};
 use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
-pub use crate::balance::estimate::locality::SetNumber;
 use crate::balance::estimate::locality::{LatencyState, Locality, LocalityKey};
 use crate::balance::estimate::path_times::PathTimes;
 use crate::balance::estimate::shared::{Float, SharedMoment, millis};

@@ -1,8 +1,10 @@
 //! Targets that are at their capacity.
 
+use tradewind_model::rule::sets::SetNumber;
+
 use super::*;
+use crate::balance::Shortlist;
 use crate::balance::levels::{Level, Levels};
-use crate::balance::{SetNumber, Shortlist};
 
 const POLICIES: [Balance; 4] =
     [Balance::Latency, Balance::LeastRequests, Balance::RoundRobin, Balance::First];

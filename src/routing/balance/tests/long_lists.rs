@@ -2,8 +2,10 @@
 
 use std::cell::Cell;
 
+use tradewind_model::rule::sets::SetNumber;
+
 use super::*;
-use crate::balance::{SetNumber, Shortlist};
+use crate::balance::Shortlist;
 
 /// A rule with many targets at these distances.
 struct Pool {

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use tradewind_model::rule::Action;
+use tradewind_model::rule::sets::SetNumber;
+use tradewind_model::rule::{Action, sets};
 use tradewind_model::samples::forwarding;
 use tradewind_test_support::{seeds, sized};
 
 use super::*;
 use crate::balance::choose::narrow::BalanceChoice;
 use crate::balance::levels::{Level, Levels, keeps_client};
-use crate::balance::{RuleCells, SetNumber, Shortlist, sets};
+use crate::balance::{RuleCells, Shortlist};
 
 pub(super) const POLICIES: [Balance; 5] = [
     Balance::Latency,

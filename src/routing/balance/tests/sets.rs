@@ -6,12 +6,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use rand::RngExt;
+use tradewind_model::hash::identity;
+use tradewind_model::rule::sets::{SetNumber, number};
 use tradewind_model::rule::{Scheme, Target, TargetAddress};
 use tradewind_test_support::sized;
 
 use super::*;
-use crate::balance::choose::hash::identity;
-use crate::balance::choose::sets::{SetNumber, number};
 use crate::balance::explain::explain;
 
 const SPREADING: [Balance; 4] = [

@@ -1,7 +1,8 @@
 //! Claims about the choice of a parent.
 
+use tradewind_model::hash::identity;
+
 use super::*;
-use crate::balance::hash::identity;
 
 const REGIONS: &[&str] = &["ams", "fra"];
 

@@ -1,7 +1,9 @@
 //! Lifetimes, ages, and the use of stale responses.
 
+use tradewind_model::rule::cache::MAX_UNCONFIRMED;
+
 use super::*;
-use crate::cache::freshness::{Freshness, MAX_UNCONFIRMED};
+use crate::cache::freshness::Freshness;
 
 fn freshness(response: &str) -> Freshness {
     terms_of(&format!("etag: \"a\" | {response}")).unwrap().freshness

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS};
 use tradewind_model::rule::Filter;
-use tradewind_routing::cache::freshness::MAX_UNCONFIRMED;
-use tradewind_routing::cache::session_cookies::SessionCookies;
-use tradewind_routing::cache::settings::{CacheFilter, ParentChoice};
+use tradewind_model::rule::cache::{CacheFilter, MAX_UNCONFIRMED, ParentChoice};
+use tradewind_model::rule::session_cookies::SessionCookies;
 
 use crate::filters::active::Activation;
 use crate::filters::{

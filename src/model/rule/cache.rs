@@ -4,10 +4,17 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::network::Network;
-use tradewind_model::rule::{FilterSettings, same};
-
 use super::session_cookies::SessionCookies;
+use crate::network::Network;
+use crate::rule::{FilterSettings, same};
+
+/// The longest time for which a response is used without revalidation. Purge logs are not kept any
+/// longer.
+pub const MAX_UNCONFIRMED: Duration = Duration::from_hours(30 * 24);
+
+/// The default limit on the lifetime of error responses. Applications often set a long lifetime
+/// before they know that the request fails.
+pub const DEFAULT_ERROR_TTL: Duration = Duration::from_secs(5);
 
 /// All settings of a `cache` filter. The default equals `cache: {}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +64,7 @@ impl CacheFilter {
     }
 
     /// Whether `ignoreQuery` covers the parameter with this name.
-    pub(crate) fn ignores(&self, name: &str) -> bool {
+    pub fn ignores(&self, name: &str) -> bool {
         self.ignore_query.iter().any(|ignored| match ignored.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
             None => name == ignored,
