@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tradewind_engine::port::{Expected, OverrideWrite};
-use tradewind_engine::protection::loss::{FilterComparison, lost_protection};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::ledger::rule_set::{Effective, Origin, RuleSet};
 use tradewind_model::rule::outline::RuleChange;
 use tradewind_platform::storage::deferred;
+use tradewind_replication::effects::{Expected, OverrideWrite};
+use tradewind_replication::protection::loss::{FilterComparison, lost_protection};
 use tradewind_rules::wire::version::RuleVersion;
 
 /// The rules that the file had, and the edits that are hidden.

@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tradewind_engine::port::{Input, OverrideWrite, StreamMessage, Ticket, WriteRefused, Written};
-use tradewind_engine::purges::issuer::Receipt;
-use tradewind_engine::purges::port::PurgeRefused;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::writer::WriterKey;
 use tradewind_model::moment::Moment;
@@ -17,6 +14,11 @@ use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::rate_limit::UsageReport;
+use tradewind_replication::effects::{
+    Input, OverrideWrite, StreamMessage, Ticket, WriteRefused, Written,
+};
+use tradewind_replication::purges::effects::PurgeRefused;
+use tradewind_replication::purges::issuer::Receipt;
 
 use super::activation::Activated;
 use super::subscriber::failure::FollowFailure;

@@ -11,7 +11,6 @@ use tradewind_control::port::own_address::OwnAddress;
 pub use tradewind_control::port::signature::PeerAuth;
 use tradewind_control::port::token::{ClusterState, PortAuthenticator};
 use tradewind_control::wire::stream::orchestrator_url;
-use tradewind_engine::config::Pace;
 use tradewind_model::ids::{ClusterId, NodeId, PeerAddr, RuleId};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
@@ -24,6 +23,7 @@ use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::transport::node_identity::NodeIdentity;
 use tradewind_proxy::upstream::dial::Distance;
 use tradewind_proxy::upstream::resolve::LocalTargets;
+use tradewind_replication::config::Pace;
 
 use super::disk;
 use super::error::NodeError;

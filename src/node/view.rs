@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_engine::Engine;
-use tradewind_engine::config::Status;
-use tradewind_engine::purges::logs::PurgeLogs;
 use tradewind_model::ledger::head::Beacon;
 use tradewind_model::ledger::key::KeyLink;
 use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::protocol::peer::Neighbour;
 use tradewind_model::reports::budget::SummaryBudget;
+use tradewind_replication::Engine;
+use tradewind_replication::config::Status;
+use tradewind_replication::purges::logs::PurgeLogs;
 
 /// The state of the engine after its last input.
 pub(crate) struct NodeView {
@@ -95,9 +95,9 @@ impl NodeView {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use tradewind_engine::config::{EngineConfig, Pace, StoredState, Topology};
     use tradewind_model::ids::PeerAddr;
     use tradewind_model::samples;
+    use tradewind_replication::config::{EngineConfig, Pace, StoredState, Topology};
 
     use super::*;
 

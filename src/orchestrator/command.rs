@@ -3,14 +3,16 @@
 use tokio::sync::oneshot;
 use tradewind_control::wire::rules::readiness::NoHealthCheck;
 use tradewind_control::wire::rules::safety::write_check::UnsafeWrite;
-use tradewind_engine::commits::recovery::{AcceptedLosses, OfferedLedger, RecoverError, Recovered};
-use tradewind_engine::commits::write::{Write, WriteResponse};
-use tradewind_engine::commits::write_error::WriteError;
-use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::{Head, Position, SignedHead};
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::protocol::follow::{Hello, Settled};
+use tradewind_monitor::fleet::followers::Forgetting;
+use tradewind_replication::commits::recovery::{
+    AcceptedLosses, OfferedLedger, RecoverError, Recovered,
+};
+use tradewind_replication::commits::write::{Write, WriteResponse};
+use tradewind_replication::commits::write_error::WriteError;
 
 use super::etcd::log::LogEvent;
 use super::expressions::TooLarge;

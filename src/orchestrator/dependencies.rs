@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::etcd::address::EtcdOptions;

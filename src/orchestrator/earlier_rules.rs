@@ -1,10 +1,10 @@
 //! Looks up the state of rules at an earlier revision in their histories, for `tradewind rollback`.
 
-use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_model::ids::Revision;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 
 use super::records::LedgerRecords;
 use super::store::error::StoreError;

@@ -4,11 +4,11 @@
 //! ledger count towards the total, but are never refused.
 
 use bytes::Bytes;
-use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
+use tradewind_replication::commits::write::Intent;
 use tradewind_routing::matching::regex_sizes;
 use tradewind_routing::matching::regex_sizes::RegexSizes;
 use tradewind_rules::wire::document::{decode_rule_data, has_expressions};

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::inventory::Inventory;
-use tradewind_engine::problems::certificate_states::{
+use tradewind_model::ledger::Ledger;
+use tradewind_monitor::problems::certificate_states::{
     CertificateState, CertificateStates, CertificateStatus,
 };
-use tradewind_engine::problems::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
-use tradewind_engine::problems::sync_sources::SourceState;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::Rules;
-use tradewind_model::ledger::Ledger;
+use tradewind_monitor::problems::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
+use tradewind_monitor::problems::sync_sources::SourceState;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
+use tradewind_monitor::traffic::overview::Rules;
 use tradewind_platform::telemetry::metric_text::samples;
 
 use super::shared::OrchestratorContext;

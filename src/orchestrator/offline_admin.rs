@@ -7,13 +7,13 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use tradewind_engine::commits::recovery::{AcceptedLosses, RecoverError};
 use tradewind_model::ids::Epoch;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::key::{KeyLink, PublicKey};
 use tradewind_model::limits;
 use tradewind_platform::identity::authority::{Voucher, begin_renewal, finish_renewal};
 use tradewind_platform::identity::sealing::SealingKey;
+use tradewind_replication::commits::recovery::{AcceptedLosses, RecoverError};
 
 use super::command::RecoveryRequest;
 pub use super::opening::{move_from_etcd, move_to_etcd};

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tradewind_engine::commits::fence::Fence;
 use tradewind_model::moment::WallTime;
+use tradewind_replication::commits::fence::Fence;
 
 use super::etcd::address::EtcdOptions;
 use super::etcd::log::{LogError, LogPosition, SharedLog};

@@ -9,44 +9,44 @@ use std::net::IpAddr;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::rules::readiness::required_rule;
 use tradewind_control::wire::token_proto::token_records;
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::commits::history_entry::RuleHistoryEntry;
-use tradewind_engine::fleet::followers::Follower;
-use tradewind_engine::fleet::node_problems::node_problems;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, NextStep};
-use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_engine::problems::assessment::presentation::{lines, rank};
-use tradewind_engine::problems::assessment::{UrgencyContext, assess};
-use tradewind_engine::problems::auth_problems::auth_problems;
-use tradewind_engine::problems::credentials::{
-    old_token_problems, peer_auth_problem, previous_key_problem,
-};
-use tradewind_engine::problems::detour_problems::add_detours;
-use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
-use tradewind_engine::problems::groups::{group_problems, groups};
-use tradewind_engine::problems::host_certificates::{Ordering, host_problems};
-use tradewind_engine::problems::lost_clients::ended_nodes::stopped_node_problem;
-use tradewind_engine::problems::lost_clients::{drained_nodes, lost_clients};
-use tradewind_engine::problems::readiness::{
-    drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
-    refused_check_problems, unreported_nodes,
-};
-use tradewind_engine::problems::refusal_problems::refusal_problems;
-use tradewind_engine::problems::refused_clients::refused_clients;
-use tradewind_engine::problems::relay_problems::relay_problems;
-use tradewind_engine::problems::releases::mixed_releases;
-use tradewind_engine::problems::traffic_problems::traffic_problems;
-use tradewind_engine::problems::{fleet_certificates, uploads};
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_node;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::{NodeLinks, NodeWarning};
+use tradewind_monitor::fleet::followers::Follower;
+use tradewind_monitor::fleet::node_problems::node_problems;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{Finding, NextStep};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
+use tradewind_monitor::problems::assessment::presentation::{lines, rank};
+use tradewind_monitor::problems::assessment::{UrgencyContext, assess};
+use tradewind_monitor::problems::auth_problems::auth_problems;
+use tradewind_monitor::problems::credentials::{
+    old_token_problems, peer_auth_problem, previous_key_problem,
+};
+use tradewind_monitor::problems::detour_problems::add_detours;
+use tradewind_monitor::problems::expiry::{certificate_problems, token_problems};
+use tradewind_monitor::problems::groups::{group_problems, groups};
+use tradewind_monitor::problems::host_certificates::{Ordering, host_problems};
+use tradewind_monitor::problems::lost_clients::ended_nodes::stopped_node_problem;
+use tradewind_monitor::problems::lost_clients::{drained_nodes, lost_clients};
+use tradewind_monitor::problems::readiness::{
+    drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
+    refused_check_problems, unreported_nodes,
+};
+use tradewind_monitor::problems::refusal_problems::refusal_problems;
+use tradewind_monitor::problems::refused_clients::refused_clients;
+use tradewind_monitor::problems::relay_problems::relay_problems;
+use tradewind_monitor::problems::releases::mixed_releases;
+use tradewind_monitor::problems::traffic_problems::traffic_problems;
+use tradewind_monitor::problems::{fleet_certificates, uploads};
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
+use tradewind_monitor::traffic::overview::{Overview, Rules};
 use tradewind_platform::identity::token_record::TokenState;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_replication::commits::fence::Fence;
+use tradewind_replication::commits::history_entry::RuleHistoryEntry;
 use tradewind_routing::pools::Pools;
 
 use super::certificates::uploads::UploadKeys;

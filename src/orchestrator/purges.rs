@@ -14,14 +14,14 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::purges::batch_proto::{decode_batch, encode_batch};
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::{Purged, limit_warnings};
-use tradewind_engine::purges::issuer::{BatchSigner, Issuer, Receipt};
-use tradewind_engine::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
-use tradewind_engine::purges::port::PurgeRefused;
-use tradewind_engine::purges::progress::Progress;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::PurgeBatch;
+use tradewind_monitor::purge_progress::Progress;
 use tradewind_platform::storage::journal::JournalFile;
+use tradewind_replication::purges::effects::PurgeRefused;
+use tradewind_replication::purges::issuer::{BatchSigner, Issuer, Receipt};
+use tradewind_replication::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
 
 use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinError;
-use tradewind_engine::commits::write::{Write, WriteResponse};
-use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::ids::Revision;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
+use tradewind_monitor::problems::readiness::DrainedRegion;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_replication::commits::write::{Write, WriteResponse};
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::rollout_proto::versions;
 

@@ -12,7 +12,6 @@ use http_body_util::BodyExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tradewind_control::wire::peer::pull::PullDecoder;
-use tradewind_engine::commits::recovery::{OfferedLedger, RecoverError, named_ledger};
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::limits;
@@ -20,6 +19,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
 use tradewind_platform::http_client::dialer::HttpDialer;
+use tradewind_replication::commits::recovery::{OfferedLedger, RecoverError, named_ledger};
 
 use super::command::{DriverCommand, DriverError, RecoveryOutcome, RecoveryRequest};
 use super::shared::OrchestratorContext;

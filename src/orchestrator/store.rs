@@ -30,10 +30,6 @@ use redb::{
 };
 use tradewind_control::wire::admin_proto::{decode_remembered, encode_remembered};
 use tradewind_control::wire::ledger_proto as coding;
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::commits::recovery::named_ledger;
-use tradewind_engine::commits::sequencer::{Commits, HistoryKind, RuleHistoryEntry};
-use tradewind_engine::commits::write_memory::Remembered;
 use tradewind_model::ids::{NodeId, WriteId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Basis, Delta};
@@ -45,6 +41,10 @@ use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_platform::storage::format::{FORMAT_NAME, META, NewerFormat};
 use tradewind_platform::storage::{format, private_file};
+use tradewind_replication::commits::fence::Fence;
+use tradewind_replication::commits::recovery::named_ledger;
+use tradewind_replication::commits::sequencer::{Commits, HistoryKind, RuleHistoryEntry};
+use tradewind_replication::commits::write_memory::Remembered;
 
 use self::error::StoreError;
 use self::file::StoreFile;

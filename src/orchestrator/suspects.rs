@@ -9,17 +9,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tradewind_engine::commits::history_entry::RuleHistoryEntry;
-use tradewind_engine::problems::refusal_problems::suspects;
-use tradewind_engine::problems::rule_problems::sources;
-use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion, Versions};
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::rule::outline::{Outline, RuleChange};
+use tradewind_monitor::problems::refusal_problems::suspects;
+use tradewind_monitor::problems::rule_problems::sources;
+use tradewind_monitor::refusals::changes::{BLAME_PERIOD, PastVersion, Versions};
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
+use tradewind_monitor::traffic::overview::Rules;
+use tradewind_replication::commits::history_entry::RuleHistoryEntry;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 use tradewind_rules::wire::version::RuleVersion;
 

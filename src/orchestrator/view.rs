@@ -15,9 +15,6 @@ use bytes::Bytes;
 use imbl::Vector;
 use tokio::sync::watch;
 use tradewind_control::wire::stream::follow_proto::{delta_frames, follow_frames};
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::commits::known_heads::KnownHeads;
-use tradewind_engine::commits::sequencer::Commits;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Changes, Delta};
@@ -25,6 +22,9 @@ use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::exchange::FromOrchestrator;
+use tradewind_replication::commits::fence::Fence;
+use tradewind_replication::commits::known_heads::KnownHeads;
+use tradewind_replication::commits::sequencer::Commits;
 
 use crate::rules_by_host::RulesByHost;
 

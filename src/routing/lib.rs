@@ -30,6 +30,7 @@ pub mod plan;
 pub mod pools;
 pub mod rate_limit;
 pub mod readiness;
+pub mod relays;
 pub mod role;
 
 #[doc(hidden)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 
 /// Folders with the output of builds and tools, at any depth.
 const GENERATED: [&str; 3] = ["target", "dist", "__pycache__"];

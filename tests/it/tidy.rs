@@ -17,7 +17,7 @@ use imports::{ItemPath, Modules};
 static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_the_workspace);
 
 /// Layers that decide: they do no IO, read no clock, and do the same again for the same seed.
-const DETERMINISTIC: [&str; 3] = ["model", "engine", "routing"];
+const DETERMINISTIC: [&str; 4] = ["model", "replication", "monitor", "routing"];
 
 /// Beginnings of paths that do IO or read a clock. `tracing` is allowed, because no decision depends on a log.
 const IO: [&str; 19] = [

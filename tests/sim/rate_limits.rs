@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::traffic::usage::UsageSums;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::rate_limit::{
     BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport,
 };
+use tradewind_monitor::traffic::usage::UsageSums;
 use tradewind_routing::rate_limit::{Bucket, may_defer_report};
 use tradewind_test_support::seeded;
 

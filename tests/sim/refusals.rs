@@ -8,11 +8,6 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::problems::refusal_problems::{refusal_problems, suspects};
-use tradewind_engine::refusals::changes::{PastVersion, Versions};
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::clients::ClientSet;
@@ -24,6 +19,11 @@ use tradewind_model::reports::refusal::{
 };
 use tradewind_model::reports::summary::{RuleSummary, TrafficSummary};
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::problems::refusal_problems::{refusal_problems, suspects};
+use tradewind_monitor::refusals::changes::{PastVersion, Versions};
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_test_support::{seed_or, sized};
 
 /// The judgement is statistical: about one simulated hour in 400 has a false alarm. The seeds are

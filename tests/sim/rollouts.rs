@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::rollout::decision::{Decision, Situation, decide};
-use tradewind_engine::rollout::stages::Member;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::latencies::Latencies;
@@ -16,6 +13,9 @@ use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::summary::{NodeDetails, RolloutStats, TrafficSummary};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_model::samples::{id, s};
+use tradewind_monitor::rollout::decision::{Decision, Situation, decide};
+use tradewind_monitor::rollout::stages::Member;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_test_support::sized;
 
 use crate::verdicts::arrivals;

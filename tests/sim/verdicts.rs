@@ -13,18 +13,6 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_engine::problems::assessment::presentation::{shown, worst_first};
-use tradewind_engine::problems::assessment::{UrgencyContext, assess};
-use tradewind_engine::problems::lost_clients::ended_nodes::stranded_by_shutdown;
-use tradewind_engine::problems::lost_clients::lost_clients;
-use tradewind_engine::problems::refusal_problems::refusal_problems;
-use tradewind_engine::problems::traffic_problems::traffic_problems;
-use tradewind_engine::refusals::changes::{PastVersion, Versions};
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, Revision, Version};
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::clients::ClientSet;
@@ -35,6 +23,18 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 use tradewind_model::rule::{Action, Rule};
 use tradewind_model::samples::{forwarding, id, s};
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
+use tradewind_monitor::problems::assessment::presentation::{shown, worst_first};
+use tradewind_monitor::problems::assessment::{UrgencyContext, assess};
+use tradewind_monitor::problems::lost_clients::ended_nodes::stranded_by_shutdown;
+use tradewind_monitor::problems::lost_clients::lost_clients;
+use tradewind_monitor::problems::refusal_problems::refusal_problems;
+use tradewind_monitor::problems::traffic_problems::traffic_problems;
+use tradewind_monitor::refusals::changes::{PastVersion, Versions};
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
+use tradewind_monitor::traffic::overview::{Overview, Rules};
 
 use self::node::{Node, PODS, Service};
 

@@ -19,15 +19,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::host_expression::matches_any;
 use tradewind_platform::identity::hosts::covers;
 use tradewind_platform::identity::name::Identity;
+use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::version::RuleVersion;
-use tradewind_rules::wire::version::RuleVersions;
+use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 /// The id of a rule and its new data. `None` means that the change deletes the rule or controls its
 /// rollout.

@@ -6,20 +6,20 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use tradewind_engine::commits::sequencer::{
-    Intent, IntentResult, Outcome, RuleHistoryEntry, Write, WriteResponse,
-};
-use tradewind_engine::commits::write_memory::{Remembered, WritePrint};
-use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::{ClusterId, RuleId, Version, WriteId};
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::limits;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_monitor::protection_warnings::Warning;
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
+use tradewind_replication::commits::sequencer::{
+    Intent, IntentResult, Outcome, RuleHistoryEntry, Write, WriteResponse,
+};
+use tradewind_replication::commits::write_memory::{Remembered, WritePrint};
 use tradewind_rules::schema::problems::{Findings, InvalidValue, Problem, ProblemCode, Problems};
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::schema::text::rule_id;

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tradewind_engine::problems::groups::Group;
+use tradewind_monitor::problems::groups::Group;
 use tradewind_proto::v1 as proto;
 
 const MAX_GROUPS: usize = 1_000;

@@ -7,9 +7,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_engine::commits::known_heads::{HeadOrigin, KnownHeads};
-use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_model::ids::{RuleId, WriteId};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::delta::Delta;
@@ -20,6 +17,9 @@ use tradewind_proto::codecs::{AsIs, EmptyIsNone, Required};
 use tradewind_proto::convert::{Codec, Field, decode, encode};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, fields, message, v1 as proto};
+use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
+use tradewind_replication::commits::known_heads::{HeadOrigin, KnownHeads};
+use tradewind_replication::commits::log_entry::LogEntry;
 
 use super::admin_proto::{decode_remembered, encode_remembered};
 use super::commit_note::{decode_noted, encode_noted};

@@ -1,6 +1,6 @@
 //! Rollouts, which deploy a new version of a rule to the fleet in stages.
 //!
-//! This module has the stored state and selects the nodes. `engine/rollout` decides whether a stage
+//! This module has the stored state and selects the nodes. `monitor/rollout` decides whether a stage
 //! has succeeded. Invariant: `Scope` only grows during a rollout, so a later stage never returns a
 //! node to the old version.
 

@@ -20,13 +20,13 @@ use std::sync::{Arc, Mutex, mpsc};
 
 use bytes::Bytes;
 use tokio::sync::watch;
-use tradewind_engine::port::{Changed, Input};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
 use tradewind_proxy::routes::table::RoutesState;
+use tradewind_replication::effects::{Changed, Input};
 use tradewind_rules::wire::document::has_expressions;
 
 pub(crate) use self::staged::StagedRuleState;

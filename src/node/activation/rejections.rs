@@ -9,14 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::loss::{FilterComparison, lost_protection};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_proxy::routes::protection::RejectedVersion;
+use tradewind_replication::protection::host_index::HostIndex;
+use tradewind_replication::protection::loss::{FilterComparison, lost_protection};
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::worker::{ActivationWorker, refused_hosts};

@@ -9,8 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tradewind_control::wire::ledger_proto as proto;
 use tradewind_control::wire::stream::orchestrator_url;
-use tradewind_engine::commits::recovery::named_ledger;
-use tradewind_engine::config::{NamedOrchestrators, StoredState};
 use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Basis, Delta, Refusal};
@@ -19,6 +17,8 @@ use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::overrides::OverrideSet;
 use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_proto::error::WireError;
+use tradewind_replication::commits::recovery::named_ledger;
+use tradewind_replication::config::{NamedOrchestrators, StoredState};
 
 /// The content of the meta table: individual values of the state, by name.
 pub(super) struct Meta {

@@ -13,9 +13,9 @@ use redb::{
     Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, StorageBackend,
     StorageError, TableDefinition,
 };
-use tradewind_engine::config::StoredState;
 use tradewind_platform::storage::format::{META, NewerFormat};
 use tradewind_platform::storage::{format, private_file};
+use tradewind_replication::config::StoredState;
 
 use super::Fallbacks;
 use super::encoding::{self, Meta, Tables};

@@ -27,14 +27,14 @@ use std::sync::{Arc, Mutex, mpsc};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tradewind_engine::config::StoredState;
-use tradewind_engine::port::Ticket;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::lock::Locked;
 use tradewind_platform::storage::format::NewerFormat;
 use tradewind_platform::storage::{deferred, private_file};
+use tradewind_replication::config::StoredState;
+use tradewind_replication::effects::Ticket;
 
 use self::data_directory::DataDirectory;
 use self::file::{DatabaseContent, Files, OpenError};

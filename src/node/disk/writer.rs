@@ -14,8 +14,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use redb::{Database, Durability, WriteTransaction};
 use tradewind_control::wire::ledger_proto::{encode_override, encode_record};
-use tradewind_engine::config::StoredState;
-use tradewind_engine::port::Ticket;
 use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::delta::Changes;
@@ -23,6 +21,8 @@ use tradewind_model::ledger::overrides::{Override, OverrideSet};
 use tradewind_model::lock::Locked;
 use tradewind_platform::storage::deferred;
 use tradewind_platform::storage::format::{FORMAT_NAME, META};
+use tradewind_replication::config::StoredState;
+use tradewind_replication::effects::Ticket;
 
 use super::data_directory::DataDirectory;
 use super::file::{

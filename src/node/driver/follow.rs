@@ -10,10 +10,10 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tradewind_control::port::background;
-use tradewind_engine::port::Ticket;
-use tradewind_engine::times::TIMES;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::FromNode;
+use tradewind_replication::effects::Ticket;
+use tradewind_replication::times::TIMES;
 
 use super::control_clients::ControlClients;
 use super::follow_report::FollowReport;

@@ -12,8 +12,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tradewind_control::wire::stream::traffic_proto::encode_within;
-use tradewind_engine::Engine;
-use tradewind_engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::digest::Digest;
 use tradewind_model::protocol::exchange::FromNode;
@@ -22,6 +20,8 @@ use tradewind_model::protocol::report_details::{MAX_SUMMARY_BYTES, NodeLinks};
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_replication::Engine;
+use tradewind_replication::effects::{Effect, Event, Input, Ticket, WriteRefused, Written};
 
 use super::control_clients::ControlClients;
 use super::follow::Follow;
@@ -384,7 +384,7 @@ impl NodeDriver {
         });
     }
 
-    fn pull(&self, ticket: Ticket, from: PeerAddr, what: tradewind_engine::port::PullWhat) {
+    fn pull(&self, ticket: Ticket, from: PeerAddr, what: tradewind_replication::effects::PullWhat) {
         let peers = self.clients.peers.clone();
         let messages = self.messages.clone();
         tokio::spawn(async move {

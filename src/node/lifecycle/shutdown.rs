@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tradewind_engine::port::Input;
 use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::Datagrams;
 use tradewind_proxy::listener::quic::sockets::RunningSockets;
 use tradewind_proxy::listener::threads::{DrainCause, ProxyHandle};
+use tradewind_replication::effects::Input;
 
 use super::downgrade;
 use super::hot_restart::{self, NewProcess};

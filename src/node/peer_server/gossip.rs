@@ -16,12 +16,12 @@ use tradewind_control::port::problem;
 use tradewind_control::wire::peer::json;
 use tradewind_control::wire::peer::json::ListedNeighbour;
 use tradewind_control::wire::stream::usage_proto;
-use tradewind_engine::times::TIMES;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::digest::{Digest, DigestReply};
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_proxy::phases::explain::localities;
+use tradewind_replication::times::TIMES;
 
 use super::super::message::DriverMessage;
 use super::state::PeerState;

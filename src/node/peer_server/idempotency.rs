@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use http::StatusCode;
 use serde_json::Value;
-use tradewind_engine::port::OverrideWrite;
 use tradewind_model::ids::WriteId;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
+use tradewind_replication::effects::OverrideWrite;
 
 /// An idempotency key, with the hash and the state of its write.
 pub(crate) struct RememberedWrite {

@@ -4,9 +4,9 @@
 //! write that the client wanted to prevent. On a read it is ignored, and the full response is sent.
 
 use http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
-use tradewind_engine::port::Expected;
 use tradewind_model::ids::{NodeId, Version};
 use tradewind_model::ledger::rule_set::{Effective, Origin};
+use tradewind_replication::effects::Expected;
 
 /// Returns the ETag of a rule: `"v7"`, or `"v8.fra2"` for an override.
 ///

@@ -9,16 +9,16 @@ use tradewind_control::wire::rules::safety::write_check::{
     ExistingRules, Hosts, Sort, UnsafeWrite, check_write,
 };
 use tradewind_control::wire::rules::scope::served_hosts;
-use tradewind_engine::port::{OverrideWrite, WriteRefused};
-use tradewind_engine::protection::auth_services::auth_service_warning;
-use tradewind_engine::protection::order::order_overrides;
-use tradewind_engine::protection::warnings::{Warning, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::WallTime;
 use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::outline::{Outline, RuleChange};
+use tradewind_monitor::protection_warnings::{Warning, removed_protection};
 use tradewind_proxy::routes::sites::Routes;
+use tradewind_replication::effects::{OverrideWrite, WriteRefused};
+use tradewind_replication::protection::auth_services::auth_service_warning;
+use tradewind_replication::protection::order::order_overrides;
 use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::newest;

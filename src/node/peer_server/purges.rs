@@ -25,13 +25,12 @@ use tradewind_control::port::purge_endpoint::read_request;
 use tradewind_control::wire::purges::batch_proto::{encode_update, parse_positions};
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::{LISTED_PURGES, Purged, limit_warnings, list_json};
-use tradewind_engine::purges::issuer::Receipt;
-use tradewind_engine::purges::port::PurgeRefused;
 use tradewind_model::protocol::purge::Purge;
-use tradewind_model::protocol::purge_batch::MAX_PURGES;
-use tradewind_model::protocol::purge_batch::PurgeUpdate;
+use tradewind_model::protocol::purge_batch::{MAX_PURGES, PurgeUpdate};
 use tradewind_proxy::client_purges::ClientPurge;
 use tradewind_proxy::transport::failure::RequestFailure;
+use tradewind_replication::purges::effects::PurgeRefused;
+use tradewind_replication::purges::issuer::Receipt;
 
 use super::state::PeerState;
 use crate::message::DriverMessage;

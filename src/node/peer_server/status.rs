@@ -16,7 +16,6 @@ use tradewind_control::port::{exposition, problem};
 use tradewind_control::wire::peer::json::RejectedJson;
 use tradewind_control::wire::peer::json::status::{KnownOrchestrator, RuleCounts, StatusDocument};
 use tradewind_control::wire::stream::traffic_proto;
-use tradewind_engine::port::{Event, Input};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::protocol::follow::RejectedRule;
@@ -25,6 +24,7 @@ use tradewind_model::release;
 use tradewind_model::release::VERSION;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, value};
 use tradewind_proto::convert::Field;
+use tradewind_replication::effects::{Event, Input};
 
 use super::super::message::DriverMessage;
 use super::super::view::{NodeView, Revocation};

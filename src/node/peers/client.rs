@@ -23,8 +23,6 @@ use tradewind_control::wire::purges::batch_proto::{
     MAX_UPDATE_BYTES, decode_update, positions_text,
 };
 use tradewind_control::wire::stream::{traffic_proto, usage_proto};
-use tradewind_engine::port::{PullWhat, Pulled};
-use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
 use tradewind_model::ledger::record;
 use tradewind_model::protocol::digest::{Digest, DigestReply};
@@ -41,6 +39,8 @@ use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, Htt
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_platform::identity::tls::CertifiedPeer;
 use tradewind_proto::error::WireError;
+use tradewind_replication::effects::{PullWhat, Pulled};
+use tradewind_replication::times::TIMES;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bytes::{PeerBytes, TransferDirection};

@@ -16,10 +16,10 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tradewind_engine::port::Input;
 use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::PeerAddr;
 use tradewind_platform::dns;
+use tradewind_replication::effects::Input;
 
 use crate::message::DriverMessage;
 use crate::net::address_policy::PeerPolicy;

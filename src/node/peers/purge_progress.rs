@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
-use tradewind_engine::purges::issuer::Receipt;
-use tradewind_engine::purges::progress::Progress;
 use tradewind_model::ids::{NodeId, PeerAddr};
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_model::protocol::purge::PurgePositions;
+use tradewind_monitor::purge_progress::Progress;
+use tradewind_replication::purges::issuer::Receipt;
 
 use super::client::PeerClient;
 use crate::net::address_policy::PeerPolicy;

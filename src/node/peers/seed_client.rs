@@ -17,8 +17,6 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{Request, Response};
 use serde::{Deserialize, Serialize};
-use tradewind_engine::port::Pulled;
-use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{Epoch, PeerAddr, Revision};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::overrides::Override;
@@ -27,6 +25,8 @@ use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_platform::identity::tls::{CertifiedPeer, ControlTls};
+use tradewind_replication::effects::Pulled;
+use tradewind_replication::times::TIMES;
 
 use super::client::{PeerError, read_body, read_pulled, read_sealing_keys};
 use crate::net::connect::Connector;

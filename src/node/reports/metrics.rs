@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use tradewind_engine::config::Status;
-use tradewind_engine::port::Event;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime};
@@ -16,6 +14,8 @@ use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::histogram::{FROM_A_MILLISECOND, Histogram};
 use tradewind_platform::telemetry::metric_text::{samples, value};
+use tradewind_replication::config::Status;
+use tradewind_replication::effects::Event;
 
 use crate::activation::Activator;
 use crate::peers::bytes::PeerBytes;

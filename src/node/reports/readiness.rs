@@ -1,8 +1,8 @@
 //! The results of `ready` rules and the drained regions, for the metrics and the dashboard.
 
-use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::Action;
+use tradewind_monitor::problems::readiness::DrainedRegion;
 use tradewind_platform::telemetry::metric_text::samples;
 use tradewind_proxy::routes::sites::Routes;
 

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tradewind_engine::traffic::turns::Turns;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::refusal::{
@@ -12,6 +11,7 @@ use tradewind_model::reports::refusal::{
 };
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::reports::traffic::Requests;
+use tradewind_monitor::traffic::turns::Turns;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::routes::active::ActiveRoute;
 

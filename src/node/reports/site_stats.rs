@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
@@ -22,6 +21,7 @@ use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::sites::Routes;
+use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_rules::wire::rollout_proto::{StagedData, decode};
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex, Weak};
 
 use tradewind_control::wire::fleet::protection::SiteSummary;
-use tradewind_engine::protection::scope::Scope;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::Action;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_proxy::routes::sites::Routes;
+use tradewind_replication::protection::scope::Scope;
 
 /// Caches the site summary of the most recently used route table.
 #[derive(Default)]

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tradewind_engine::traffic::rule_target::EVIDENCE_TTL;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::fault_locations::ReplicaFault;
 use tradewind_model::reports::latency::Availability;
@@ -16,6 +15,7 @@ use tradewind_model::reports::outcome_counts::{MAX_LISTED, MAX_LISTED_TARGETS, T
 use tradewind_model::reports::summary::NodeDetails;
 use tradewind_model::reports::traffic::{TargetCondition, TargetTraffic};
 use tradewind_model::rule::target::TargetAddress;
+use tradewind_monitor::traffic::rule_target::EVIDENCE_TTL;
 use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, Upstream, Upstreams};
 use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_routing::balance::RuleCells;

@@ -12,8 +12,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
-use tradewind_engine::fault_locations::sampler::Sampler;
-use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::budget;
@@ -24,6 +22,8 @@ use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::summary::{NodeDetails, RolloutStats, RuleSummary, TrafficSummary};
 use tradewind_model::reports::traffic::Requests;
 use tradewind_model::rule::{Action, Balance};
+use tradewind_monitor::fault_locations::sampler::Sampler;
+use tradewind_monitor::traffic::turns::{RuleUpdate, Turns};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::ticks;

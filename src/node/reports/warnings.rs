@@ -2,10 +2,10 @@
 
 use tradewind_control::port::signature::RefusingPeer;
 use tradewind_control::wire::rules::safety::hazard::Hazard;
-use tradewind_engine::fleet::problem::named;
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::report_details::NodeWarning;
+use tradewind_monitor::fleet::problem::named;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 
 /// Returns a warning if `state`, the status of the rules file, is an error.
 pub(super) fn invalid_file(state: &str) -> Option<NodeWarning> {

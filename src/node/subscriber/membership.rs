@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::watch;
-use tradewind_engine::times::TIMES;
+use tradewind_replication::times::TIMES;
 
 /// Records which orchestrator the node follows, and which belong to another cluster.
 #[derive(Clone)]

@@ -27,12 +27,12 @@ use tonic::{Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
-use tradewind_engine::port::{Input, StreamMessage, Ticket};
-use tradewind_engine::times::TIMES;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 use tradewind_proto::v1::{FollowRequest, FollowResponse, follow_response};
+use tradewind_replication::effects::{Input, StreamMessage, Ticket};
+use tradewind_replication::times::TIMES;
 
 use self::failure::FollowFailure;
 use self::membership::{HandshakeProgress, OrchestratorUrl};

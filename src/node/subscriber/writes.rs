@@ -27,7 +27,6 @@ use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::peer::write_proto::{ForwardedResult, apply_request, read_apply};
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::Purged;
-use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::WriteId;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::network::without_brackets;
@@ -37,6 +36,7 @@ use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::purge_service_client::PurgeServiceClient;
 use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use tradewind_proto::v1::{GetFleetRequest, GetSealingKeysRequest, RequestCertificateRequest};
+use tradewind_replication::commits::write::Intent;
 
 use super::failure::FollowFailure;
 use super::membership::{Membership, OrchestratorUrl};

@@ -19,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::follow_responses;
-use tradewind_engine::config::Pace;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Beacon;
@@ -28,6 +27,7 @@ use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::follow::Welcome;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::follow_service_server::{FollowService, FollowServiceServer};
+use tradewind_replication::config::Pace;
 
 use crate::{Node, NodeOptions, TrafficOptions};
 

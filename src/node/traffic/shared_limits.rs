@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use tradewind_engine::traffic::usage::UsageGossip;
-use tradewind_engine::traffic::usage_delay::{NodeDelays, SenderDelay};
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::rule::rate_limit::{OthersUsage, REPORT_DELAY_MAX, UsageReport};
+use tradewind_monitor::traffic::usage::UsageGossip;
+use tradewind_monitor::traffic::usage_delay::{NodeDelays, SenderDelay};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;

@@ -178,7 +178,7 @@ pub(super) async fn change(
     records: &LedgerRecords,
     name: &str,
     note: CommitNote,
-    intents: impl Fn(&HeldName) -> Vec<tradewind_engine::commits::write::Intent>,
+    intents: impl Fn(&HeldName) -> Vec<tradewind_replication::commits::write::Intent>,
 ) -> Result<(), NameError> {
     for _ in 0..MAX_WRITE_ATTEMPTS {
         let held = records.certificates().names.remove(name);

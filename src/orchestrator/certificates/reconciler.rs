@@ -9,11 +9,11 @@ use tokio::sync::Notify;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_engine::fleet::followers::Follower;
 use tradewind_model::backoff::Backoff;
 use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
+use tradewind_monitor::fleet::followers::Follower;
 
 use super::account::AccountManager;
 use super::attempt::attempt;

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tradewind_control::wire::certificate_proto::{encode_upload, is_upload_of};
-use tradewind_engine::commits::write::Intent;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::certificate::{
     CertificateRecord, FleetCertificate, SealingKeyId, Upload, upload_id,
@@ -22,6 +21,7 @@ use tradewind_model::limits;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_platform::tls::upload::CertificatePair;
+use tradewind_replication::commits::write::Intent;
 
 use super::names::NameError;
 use super::writing::{put, remove, write};

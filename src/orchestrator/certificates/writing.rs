@@ -1,12 +1,12 @@
 //! Writes certificate records on the condition that they have not changed since they were read.
 
 use tradewind_control::wire::certificate_proto::encode;
-use tradewind_engine::commits::write::{Intent, Write};
-use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::certificate::CertificateRecord;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Body;
+use tradewind_replication::commits::write::{Intent, Write};
+use tradewind_replication::commits::write_error::{FaultKind, WriteError};
 
 use crate::command::DriverError;
 use crate::records::LedgerRecords;

@@ -6,14 +6,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tradewind_engine::commits::adoption::Adoption;
-use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_engine::commits::log_entry::LogEntry;
-use tradewind_engine::commits::recovery::{OfferedLedger, RecoverError};
-use tradewind_engine::commits::sequencer::Commits;
-use tradewind_engine::commits::write::{Write, WriteResponse};
-use tradewind_engine::commits::write_memory::Remembered;
-use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -23,6 +15,14 @@ use tradewind_model::ledger::overrides::Override;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::protocol::follow::Settled;
+use tradewind_monitor::fleet::followers::Forgetting;
+use tradewind_replication::commits::adoption::Adoption;
+use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
+use tradewind_replication::commits::log_entry::LogEntry;
+use tradewind_replication::commits::recovery::{OfferedLedger, RecoverError};
+use tradewind_replication::commits::sequencer::Commits;
+use tradewind_replication::commits::write::{Write, WriteResponse};
+use tradewind_replication::commits::write_memory::Remembered;
 use tradewind_rules::wire::protection::StoredRules;
 
 use crate::command::{CommandReply, DriverCommand, DriverError, RecoveryOutcome, RecoveryRequest};

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::fleet::followers::{Forgetting, StartupBarrier};
-use tradewind_engine::times::TIMES;
 use tradewind_model::ledger::head::Beacon;
 use tradewind_model::moment::Moment;
+use tradewind_monitor::fleet::followers::{Forgetting, StartupBarrier};
 use tradewind_platform::storage::deferred;
+use tradewind_replication::commits::fence::Fence;
+use tradewind_replication::times::TIMES;
 
 use super::deciding::{DecisionState, GroupEffects, Newest};
 use super::log_writer::{Decided, Sharing};

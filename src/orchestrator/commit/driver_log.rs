@@ -6,7 +6,7 @@
 use std::fmt::Display;
 
 use tradewind_control::wire::log_proto::decode_entry;
-use tradewind_engine::commits::log_entry::LogEntry;
+use tradewind_replication::commits::log_entry::LogEntry;
 
 use super::deciding::GroupEffects;
 use super::driver::Loop;

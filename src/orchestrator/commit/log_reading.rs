@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use tradewind_control::wire::log_proto::{decode_entries, decode_entry};
-use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_engine::commits::log_entry::LogEntry;
-use tradewind_engine::commits::sequencer::Commits;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::Refusal;
 use tradewind_model::ledger::record::Record;
 use tradewind_proto::error::WireError;
+use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
+use tradewind_replication::commits::log_entry::LogEntry;
+use tradewind_replication::commits::sequencer::Commits;
 
 use super::deciding::{DecisionState, GroupEffects};
 use crate::etcd::base::Whole;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tradewind_control::wire::log_proto::{LogId, encode_entry, join_entries};
-use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_model::ledger::key::PublicKey;
+use tradewind_replication::commits::log_entry::LogEntry;
 
 use super::deciding::{DecisionState, GroupEffects, Newest};
 use super::log_reading::LogReading;

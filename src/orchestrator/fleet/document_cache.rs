@@ -8,11 +8,11 @@ use bytes::Bytes;
 use serde_json::Value;
 use tradewind_control::wire::fleet::outline::{self, FleetOutline};
 use tradewind_control::wire::fleet::selection::FleetSelection;
-use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
+use tradewind_monitor::traffic::overview::Rules;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::wire::document::decode_rule_data;
 

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::watch;
-use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::ledger::fingerprint::Fingerprint;
 use tradewind_model::ledger::head::{Head, Position};
 use tradewind_model::lock::Locked;
+use tradewind_monitor::fleet::followers::StreamId;
 
 /// Which ledgers are being fetched from followers.
 #[derive(Default)]

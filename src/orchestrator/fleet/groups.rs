@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_engine::fleet::followers::Forgetting;
-use tradewind_engine::problems::groups::departed;
 use tradewind_model::ids::NodeId;
+use tradewind_monitor::fleet::followers::Forgetting;
+use tradewind_monitor::problems::groups::departed;
 
 use super::state::FleetState;
 use crate::command::{DriverCommand, DriverError};

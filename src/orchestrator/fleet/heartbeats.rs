@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::broadcast;
 use tradewind_control::wire::sync_source::read_markers;
-use tradewind_engine::fleet::followers::Followers;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::problems::sync_sources::{
-    SourceStatus, SyncSources, TooManySources, source_problems,
-};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::sync_source::{Marker, Markers, SyncReport};
+use tradewind_monitor::fleet::followers::Followers;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::problems::sync_sources::{
+    SourceStatus, SyncSources, TooManySources, source_problems,
+};
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::indexes::ledger_index::LedgerIndex;

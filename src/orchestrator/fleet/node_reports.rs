@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use tokio::sync::broadcast;
-use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::exchange::FromNode;
+use tradewind_monitor::fleet::followers::StreamId;
 
 /// A message of a node on a stream. `None` means that the stream has ended.
 pub(crate) type NodeMessage = (NodeId, StreamId, Option<FromNode>);

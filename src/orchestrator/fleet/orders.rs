@@ -8,8 +8,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::lock::Locked;
+use tradewind_monitor::fleet::followers::StreamId;
 
 type Frames = mpsc::Sender<Vec<Bytes>>;
 

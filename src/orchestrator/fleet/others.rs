@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::watch;
-use tradewind_engine::problems::peer_orchestrators::PeerOrchestrators;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
+use tradewind_monitor::problems::peer_orchestrators::PeerOrchestrators;
 
 use super::node_reports::NodeReports;
 use crate::identity::ClusterIdentity;

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 
 /// Nodes that were refused lately.
 #[derive(Default)]

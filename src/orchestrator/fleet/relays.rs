@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tradewind_engine::relays::AnnouncedRelays;
+use tradewind_monitor::relays::AnnouncedRelays;
 
 /// Publishes the current relays of the fleet to the streams of nodes.
 pub(crate) struct RelayAnnouncements(watch::Sender<Arc<AnnouncedRelays>>);

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
-use tradewind_engine::traffic::usage::{SeenReports, UsageSums};
-use tradewind_engine::traffic::usage_delay::NodeDelays;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::rule::rate_limit::{OthersUsage, UsageReport};
+use tradewind_monitor::traffic::usage::{SeenReports, UsageSums};
+use tradewind_monitor::traffic::usage_delay::NodeDelays;
 use tradewind_platform::telemetry::clock::Clock;
 
 /// Collects the usage reports of nodes, and broadcasts their sums.

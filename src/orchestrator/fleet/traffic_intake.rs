@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::ports::NamedPort;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 
 /// The capacity of the queue, in places. A small summary takes one place, and is dropped if the
 /// queue is full. The largest fleet sends this many summaries in a few seconds.
@@ -186,11 +186,11 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use tradewind_engine::problems::lost_clients::lost_clients;
-    use tradewind_engine::traffic::overview::{Overview, Rules};
     use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
     use tradewind_model::reports::traffic::Requests;
     use tradewind_model::samples::{id, s};
+    use tradewind_monitor::problems::lost_clients::lost_clients;
+    use tradewind_monitor::traffic::overview::{Overview, Rules};
 
     use super::*;
 

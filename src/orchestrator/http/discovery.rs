@@ -7,8 +7,8 @@ use http::uri::Authority;
 use http::{HeaderMap, Uri};
 use serde_json::{Value, json};
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_engine::fleet::followers::Follower;
-use tradewind_engine::fleet::node_state::node_state;
+use tradewind_monitor::fleet::followers::Follower;
+use tradewind_monitor::fleet::node_state::node_state;
 
 use crate::shared::OrchestratorContext;
 

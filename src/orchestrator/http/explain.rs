@@ -15,14 +15,14 @@ use tokio::sync::Semaphore;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::explain::{ActiveRules, Explain, ExplainedRequest};
 use tradewind_control::port::problem;
-use tradewind_engine::fleet::followers::Follower;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::problems::relay_problems::relay_problems_of_rule;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::{NodeSelector, Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
+use tradewind_monitor::fleet::followers::Follower;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::problems::relay_problems::relay_problems_of_rule;
 use tradewind_rules::wire::explanation::{
     ExplanationDocument, RegionFlows, RelayProblemEntry, TargetShare,
 };

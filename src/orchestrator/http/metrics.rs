@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_control::wire::fleet::document::nodes::ShownState;
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::fleet::node_state::{NodeState, node_state};
-use tradewind_engine::problems::groups::groups;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::expiry::Expiry;
 use tradewind_model::words::Words;
+use tradewind_monitor::fleet::node_state::{NodeState, node_state};
+use tradewind_monitor::problems::groups::groups;
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
+use tradewind_replication::commits::fence::Fence;
 
 use crate::inventory;
 use crate::metrics::Metrics;

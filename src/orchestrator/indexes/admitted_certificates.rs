@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use tradewind_engine::fleet::problem::named;
-use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
+use tradewind_monitor::fleet::problem::named;
+use tradewind_monitor::protection_warnings::Warning;
+use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::protection::CertificateLimits;
 use tradewind_rules::wire::version::RuleVersion;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_engine::commits::write::Intent;
-use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_monitor::protection_warnings::Warning;
+use tradewind_replication::commits::write::Intent;
+use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_rules::wire::balance_use::StickyUse;
 use tradewind_rules::wire::version::RuleVersion;
 

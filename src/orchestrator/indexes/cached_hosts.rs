@@ -5,13 +5,13 @@ use std::sync::Mutex;
 
 use imbl::OrdMap;
 use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
-use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::scope::Scope;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::rule::HostPattern;
+use tradewind_replication::protection::host_index::HostIndex;
+use tradewind_replication::protection::scope::Scope;
 use tradewind_rules::wire::version::RuleVersions;
 
 /// The maximum number of hosts that one warning names.

@@ -1,10 +1,10 @@
 //! An index of the rules that use internal rules, so that broken references are reported.
 
 use imbl::OrdMap;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, NextStep, named};
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{Finding, NextStep, named};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::version::RuleVersions;
 

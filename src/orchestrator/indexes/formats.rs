@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tradewind_engine::commits::write::Intent;
-use tradewind_engine::fleet::followers::Followers;
-use tradewind_engine::fleet::problem::named;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::rule::outline::Outline;
+use tradewind_monitor::fleet::followers::Followers;
+use tradewind_monitor::fleet::problem::named;
+use tradewind_replication::commits::write::Intent;
 use tradewind_rules::wire::format::newest_feature;
 use tradewind_rules::wire::protection::format_already_lacking;
 use tradewind_rules::wire::version::RuleVersion;

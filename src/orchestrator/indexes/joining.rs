@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use tradewind_engine::fleet::followers::Followers;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
@@ -14,6 +13,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::outline::{Outline, host_text};
+use tradewind_monitor::fleet::followers::Followers;
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 use super::formats::selects;

@@ -1,7 +1,7 @@
 //! An index of protecting rules and sites, which yields warnings about writes and problems of the
 //! fleet.
 //!
-//! This module collects the input for the decisions in `engine/protection`. It keeps both versions
+//! This module collects the input for the decisions in `replication/protection`. It keeps both versions
 //! of a rule that is in a rollout.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,19 +10,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use tradewind_control::wire::rules::scope;
-use tradewind_engine::commits::write::Intent;
-use tradewind_engine::fleet::followers::Followers;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, NextStep, named};
-use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_engine::problems::client_authorities::{Authorities, authority_problems};
-use tradewind_engine::protection::auth_services::{
-    REMEDY, auth_service_warning, protected_auth_service,
-};
-use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::loss::{FilterComparison, Loss, lost_protection};
-use tradewind_engine::protection::scope::ServedHosts;
-use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
@@ -31,7 +18,20 @@ use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::{Outline, RuleChange, host_text};
 use tradewind_model::rule::ports::RulePorts;
+use tradewind_monitor::fleet::followers::Followers;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{Finding, NextStep, named};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
+use tradewind_monitor::problems::client_authorities::{Authorities, authority_problems};
+use tradewind_monitor::protection_warnings::{Warning, applies_nowhere, removed_protection};
 use tradewind_platform::tls::x509::X509;
+use tradewind_replication::commits::write::Intent;
+use tradewind_replication::protection::auth_services::{
+    REMEDY, auth_service_warning, protected_auth_service,
+};
+use tradewind_replication::protection::host_index::HostIndex;
+use tradewind_replication::protection::loss::{FilterComparison, Loss, lost_protection};
+use tradewind_replication::protection::scope::ServedHosts;
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};

@@ -4,11 +4,11 @@ use imbl::OrdMap;
 use tradewind_control::wire::rules::readiness::{
     NoHealthCheck, check_health_checks, drain, ready_rule,
 };
-use tradewind_engine::commits::write::Intent;
-use tradewind_engine::problems::readiness::{DrainedRegion, ReadyRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::readiness::Drain;
+use tradewind_monitor::problems::readiness::{DrainedRegion, ReadyRule};
+use tradewind_replication::commits::write::Intent;
 use tradewind_rules::wire::version::RuleVersions;
 
 use crate::store::Store;

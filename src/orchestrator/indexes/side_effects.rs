@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_engine::commits::write::Intent;
-use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::HostPattern;
+use tradewind_monitor::protection_warnings::Warning;
+use tradewind_replication::commits::write::Intent;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::rollout_proto::newest;
 use tradewind_rules::wire::version::RuleVersion;

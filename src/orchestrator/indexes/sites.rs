@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use tradewind_control::wire::fleet::protection::SiteSummary;
 use tradewind_control::wire::rules::scope::rule_scope;
-use tradewind_engine::protection::scope::Scope;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
@@ -16,6 +15,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
 use tradewind_model::rule::ports::RulePorts;
+use tradewind_replication::protection::scope::Scope;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::version::RuleVersion;
 

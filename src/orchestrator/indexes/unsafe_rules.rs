@@ -14,15 +14,15 @@ use tradewind_control::wire::rules::safety::upgrade::{
     SAFE_DEFAULTS_FORMAT, UpgradeChange, upgrade_changes,
 };
 use tradewind_control::wire::rules::safety::write_check::is_synced;
-use tradewind_engine::fleet::followers::Followers;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{ClauseRole, Finding, named};
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
+use tradewind_monitor::fleet::followers::Followers;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{ClauseRole, Finding, named};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::ledger_index::LedgerIndex;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Urgency, named, problem_id};
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::moment::{Moment, millis};
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{Finding, Urgency, named, problem_id};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_rules::word::Word;
 
 /// How long an error must last before it triggers a page. A shorter one, such as the restart of a

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::paging::Resolution;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::RuleId;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 
 use super::entry::{JournalEntry, LASTING_MS, MIN_HOLD_MS, grouped, merge_group, severity};
 

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::paging::Resolution;
-use tradewind_engine::fleet::node_state::Severity;
 use tradewind_model::text::invisible::is_invisible;
 use tradewind_model::words;
+use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_platform::http_client::service_url::ServiceUrl;
 
 /// The maximum length of a message in UTF-16 units. Discord refuses more than 2,000, and Slack

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Urgency;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Urgency;
 use tradewind_platform::telemetry::metric_text::samples;
 use tradewind_rules::word::Word;
 

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::paging::{Notification, Resolution};
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Urgency;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Urgency;
 
 use super::entry::{JournalEntry, LASTING_MS, MAX_NAMES, grouped, merge_group, severity};
 

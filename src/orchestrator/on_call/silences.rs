@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_control::wire::paging::SilenceScope;
-use tradewind_engine::fleet::problem_kind::ProblemKind;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 
 use super::entry::JournalEntry;
 

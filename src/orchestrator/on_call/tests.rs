@@ -4,11 +4,12 @@ use rand::RngExt;
 use tempfile::TempDir;
 use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_control::wire::paging::Paging;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Harm, Urgency};
-use tradewind_engine::fleet::problem_kind::ProblemKind::{self, *};
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{Finding, Harm, Urgency};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
+use tradewind_monitor::fleet::problem_kind::ProblemKind::*;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_test_support::seeded;
 
 use super::journal::MAX_ENTRIES;

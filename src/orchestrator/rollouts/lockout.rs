@@ -1,8 +1,8 @@
 //! Detects a rollout whose new protection refuses nearly all requests, so that it is paused until a
 //! person decides.
 
-use tradewind_engine::rollout::decision::lockout;
-use tradewind_engine::rollout::stats::NodeStats;
+use tradewind_monitor::rollout::decision::lockout;
+use tradewind_monitor::rollout::stats::NodeStats;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -1,6 +1,6 @@
 //! Where each rule of a write takes effect: everywhere, in its running rollout, or in a new one.
 //!
-//! Invariant: if a change depends on a change in a rollout (`engine/protection/order.rs`), it is in
+//! Invariant: if a change depends on a change in a rollout (`replication/protection/order.rs`), it is in
 //! the same rollout, so every node has both or neither. A rule joins a rollout for this reason even
 //! if its prefix is not rolled out in stages.
 //!
@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::readiness::{drain, ready_rule};
-use tradewind_engine::commits::write::Intent;
-use tradewind_engine::protection::order::prerequisites;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::rule::outline::RuleChange;
 use tradewind_model::rule::rollout::Rollout;
+use tradewind_replication::commits::write::Intent;
+use tradewind_replication::protection::order::prerequisites;
 use tradewind_rules::wire::rollout_proto::decode;
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use tradewind_engine::commits::write::Write;
-use tradewind_engine::rollout::stages::next;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_monitor::rollout::stages::next;
+use tradewind_replication::commits::write::Write;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 

@@ -2,9 +2,9 @@
 
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::fleet::document::changes::RolloutEntry;
-use tradewind_engine::rollout::decision::{Decision, Situation, decide};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::rollout::RolloutState;
+use tradewind_monitor::rollout::decision::{Decision, Situation, decide};
 
 use super::controller::situation;
 use super::lockout;

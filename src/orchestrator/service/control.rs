@@ -7,17 +7,17 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
-use tradewind_engine::commits::recovery::{AcceptedLosses, Recovered};
-use tradewind_engine::commits::write::{Intent, Write};
-use tradewind_engine::fleet::followers::Follower;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
+use tradewind_monitor::fleet::followers::Follower;
 use tradewind_proto::v1::control_service_server::ControlService;
 use tradewind_proto::v1::{
     ArchivedRule, DiscardArchivedRequest, DiscardArchivedResponse, ListArchivedRequest,
     ListArchivedResponse, RecoverFailure, RecoverRequest, RecoverResponse, RecoveryNode,
     RestoreArchivedRequest, RestoreArchivedResponse,
 };
+use tradewind_replication::commits::recovery::{AcceptedLosses, Recovered};
+use tradewind_replication::commits::write::{Intent, Write};
 use tradewind_rules::wire::rollout_proto::without_rollout;
 
 use super::Reply;

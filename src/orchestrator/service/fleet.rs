@@ -16,11 +16,10 @@ use tradewind_control::wire::fleet::outline::WantedDocument;
 use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::groups_proto::group_rows;
 use tradewind_control::wire::stream::follow_proto::drain_frame;
-use tradewind_engine::fleet::followers::{Forgetting, StreamId};
-use tradewind_engine::problems::groups::groups;
-use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::rule::RULE_FORMAT;
+use tradewind_monitor::fleet::followers::{Forgetting, StreamId};
+use tradewind_monitor::problems::groups::groups;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::fleet_service_server::FleetService;
 use tradewind_proto::v1::{
@@ -29,6 +28,7 @@ use tradewind_proto::v1::{
     ListNodesRequest, ListNodesResponse, SetDrainingRequest, SetDrainingResponse,
     WaitForRulesRequest, WaitForRulesResponse,
 };
+use tradewind_replication::times::TIMES;
 
 pub(crate) use self::progress::propagation;
 use super::group_identity::group_name;

@@ -13,9 +13,6 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::commits::write::Write;
-use tradewind_engine::commits::write_error::WriteError;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::key::PublicKey;
@@ -33,6 +30,9 @@ use tradewind_proto::v1::{
     RenewRequest, RenewResponse, RetireKeysRequest, RetireKeysResponse, RevokeGroupRequest,
     RevokeGroupResponse, RevokeRequest, RevokeResponse,
 };
+use tradewind_replication::commits::fence::Fence;
+use tradewind_replication::commits::write::Write;
+use tradewind_replication::commits::write_error::WriteError;
 
 use super::grpc_connection::{GrpcConnectInfo, remote_ip};
 use super::{Reply, certified_names, status};

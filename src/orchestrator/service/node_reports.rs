@@ -14,16 +14,16 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::node_reports_proto::{
     NodeReport, node_report_message, passed_on_heartbeat, purges_message, state_message,
 };
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::fleet::followers::StreamId;
-use tradewind_engine::purges::cursor::Cursor;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
+use tradewind_monitor::fleet::followers::StreamId;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::relay_service_server::RelayService;
 use tradewind_proto::v1::{NodeReportsRequest, NodeReportsResponse};
+use tradewind_replication::commits::fence::Fence;
+use tradewind_replication::purges::cursor::Cursor;
 
 use super::{Reply, status};
 use crate::dependencies::Dependencies;

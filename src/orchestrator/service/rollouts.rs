@@ -8,17 +8,17 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
-use tradewind_engine::commits::write::Write;
-use tradewind_engine::rollout::stats::Group as Nodes;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::reports::traffic::{RequestStats, Requests};
 use tradewind_model::rule::rollout::{Rollout, RolloutState, Stage, Unclear};
+use tradewind_monitor::rollout::stats::Group as Nodes;
 use tradewind_proto::v1::rollout_service_server::RolloutService;
 use tradewind_proto::v1::{
     ControlRolloutRequest, ControlRolloutResponse, ListRolloutsRequest, ListRolloutsResponse,
     RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus, StageRulesRequest,
     StageRulesResponse,
 };
+use tradewind_replication::commits::write::Write;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::rollout_proto::read_unclear;
 

@@ -19,9 +19,6 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::{is_restoring, note_from_headers};
-use tradewind_engine::commits::sequencer::Write;
-use tradewind_engine::commits::write::Outcome;
-use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -39,6 +36,9 @@ use tradewind_proto::v1::{
     ListRulesRequest, ListRulesResponse, NeverMatchingRule, PutRuleRequest, PutRuleResponse,
     ValidateRulesRequest, ValidateRulesResponse, WatchRulesRequest,
 };
+use tradewind_replication::commits::sequencer::Write;
+use tradewind_replication::commits::write::Outcome;
+use tradewind_replication::commits::write_error::{FaultKind, WriteError};
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::rollout_proto::rollout_of;

@@ -6,12 +6,12 @@ use std::collections::HashMap;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 use tradewind_control::wire::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
-use tradewind_engine::commits::recovery::RecoverError;
-use tradewind_engine::commits::write_error::{Fault, FaultKind, Faults, WriteError};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::Position;
 use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 use tradewind_proto::error::WireError;
+use tradewind_replication::commits::recovery::RecoverError;
+use tradewind_replication::commits::write_error::{Fault, FaultKind, Faults, WriteError};
 use tradewind_rules::schema::problems::Problems;
 
 use crate::command::DriverError;

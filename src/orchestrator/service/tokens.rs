@@ -7,7 +7,6 @@ use std::time::Duration;
 use tonic::{Request, Status};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::wire::token_proto::{encode, token_message, token_records};
-use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::{WallTime, millis};
@@ -17,6 +16,7 @@ use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
 use tradewind_proto::v1::{
     CreateTokenRequest, CreateTokenResponse, ListTokensRequest, ListTokensResponse,
 };
+use tradewind_replication::commits::write::{Intent, Write};
 
 use super::identity::{Identities, author};
 use super::status;

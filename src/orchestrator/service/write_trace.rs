@@ -5,10 +5,10 @@ use std::sync::Arc;
 use rand::RngExt;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
-use tradewind_engine::commits::write::WriteResponse;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
 use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_replication::commits::write::WriteResponse;
 
 use super::status::WriteMethod;
 

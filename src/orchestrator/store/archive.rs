@@ -9,12 +9,12 @@ use redb::{
     StorageError, TableDefinition, WriteTransaction,
 };
 use tradewind_control::wire::ledger_proto as coding;
-use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_engine::commits::known_heads::{HeadOrigin, KnownHeads};
-use tradewind_engine::commits::sequencer::Commits;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::storage::format::open_table;
+use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
+use tradewind_replication::commits::known_heads::{HeadOrigin, KnownHeads};
+use tradewind_replication::commits::sequencer::Commits;
 
 use super::error::StoreError;
 use super::{Store, corrupt};

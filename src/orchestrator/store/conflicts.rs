@@ -4,12 +4,12 @@
 //! table may be outdated, so each entry is checked against the history when it is read.
 
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
-use tradewind_engine::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, NextStep};
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{Finding, NextStep};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_platform::storage::format::open_table;
+use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::error::StoreError;

@@ -3,8 +3,8 @@
 
 use redb::ReadableTable;
 use tradewind_control::wire::log_proto::encode_entry;
-use tradewind_engine::commits::history_entry::RuleHistoryEntry;
-use tradewind_engine::commits::log_entry::LogEntry;
+use tradewind_replication::commits::history_entry::RuleHistoryEntry;
+use tradewind_replication::commits::log_entry::LogEntry;
 
 use super::error::StoreError;
 use super::history::{HISTORY, read_history_entry};

@@ -8,7 +8,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tradewind_engine::commits::history_entry::RuleHistoryEntry;
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -18,6 +17,7 @@ use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_replication::commits::history_entry::RuleHistoryEntry;
 
 use super::Store;
 use super::error::StoreError;
@@ -252,9 +252,9 @@ const HOUR_MS: u64 = 3_600_000;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_engine::commits::sequencer::{Commits, Intent, Write};
     use tradewind_model::ledger::key::PrivateKey;
     use tradewind_model::ledger::record::Body;
+    use tradewind_replication::commits::sequencer::{Commits, Intent, Write};
 
     use super::*;
 

@@ -11,7 +11,6 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
-use tradewind_engine::commits::recovery::OfferedLedger;
 use tradewind_model::ledger::Ledger;
 use tradewind_platform::identity::grant::cluster_key_of;
 use tradewind_platform::identity::name::Identity;
@@ -22,6 +21,7 @@ use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{
     CreateGroupTokenRequest, JoinRequest, ListNodesRequest, RenewRequest, RevokeGroupRequest,
 };
+use tradewind_replication::commits::recovery::OfferedLedger;
 
 use crate::command::DriverCommand;
 use crate::{Orchestrator, OrchestratorOptions};

@@ -6,8 +6,6 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::host_permissions::refuse_changes;
-use tradewind_engine::commits::sequencer::Commits;
-use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::{ClusterId, NodeId, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::key::Signature;
@@ -17,6 +15,8 @@ use tradewind_model::ledger::writer::{WriterCertificate, WriterSignature};
 use tradewind_model::moment::WallTime;
 use tradewind_platform::identity::hosts::UNCLAIMED;
 use tradewind_platform::identity::name::Identity;
+use tradewind_replication::commits::sequencer::Commits;
+use tradewind_replication::commits::write::{Intent, Write};
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::seeds;
 

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use axum::routing::get;
 use tradewind_control::wire::peer::pull::encode_pull_frame;
-use tradewind_engine::commits::recovery::RecoverError;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::protocol::exchange::PullFrame;
+use tradewind_replication::commits::recovery::RecoverError;
 
 use super::fixtures::{Node, put, rules, start};
 use crate::offline_admin::{

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
-use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::record::Body;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 use tradewind_proto::v1::rule_write;
+use tradewind_replication::commits::write::{Intent, Write};
 use tradewind_rules::wire::document::{rule_data_from_json, rule_to_proto};
 use tradewind_rules::wire::rollout_proto::rollout_of;
 

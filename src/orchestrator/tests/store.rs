@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use tradewind_engine::commits::sequencer::{Intent, Write, WriteResponse};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
+use tradewind_replication::commits::sequencer::{Intent, Write, WriteResponse};
 
 use super::*;
 

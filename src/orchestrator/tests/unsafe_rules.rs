@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
 use tradewind_control::wire::commit_note::mark_restoring;
 use tradewind_control::wire::rules::safety::upgrade::SAFE_DEFAULTS_FORMAT;
-use tradewind_engine::fleet::problem::{Finding, Urgency};
-use tradewind_engine::fleet::problem_kind::ProblemKind;
-use tradewind_engine::problems::assessment::presentation::shown;
 use tradewind_model::samples;
+use tradewind_monitor::fleet::problem::{Finding, Urgency};
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
+use tradewind_monitor::problems::assessment::presentation::shown;
 use tradewind_proto::v1 as proto;
 
 use super::fixtures::{Node, rules, start};

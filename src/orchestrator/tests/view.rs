@@ -1,10 +1,10 @@
 //! Claims about what followers are sent.
 
-use tradewind_engine::commits::sequencer::{Intent, Write};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
+use tradewind_replication::commits::sequencer::{Intent, Write};
 
 use super::*;
 

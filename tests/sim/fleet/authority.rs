@@ -6,12 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tradewind_engine::commits::fence::{Fence, HeadVerdict};
-use tradewind_engine::commits::recovery::{AcceptedLosses, OfferedLedger, RecoverError};
-use tradewind_engine::commits::sequencer::Commits;
-use tradewind_engine::commits::write::{Intent, Write};
-use tradewind_engine::port::Ticket;
-use tradewind_engine::times::reconnect_spread;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Changes, Delta};
@@ -21,6 +15,12 @@ use tradewind_model::ledger::overrides::{AuthorCertificate, Override};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::{Hello, Settled, Welcome};
+use tradewind_replication::commits::fence::{Fence, HeadVerdict};
+use tradewind_replication::commits::recovery::{AcceptedLosses, OfferedLedger, RecoverError};
+use tradewind_replication::commits::sequencer::Commits;
+use tradewind_replication::commits::write::{Intent, Write};
+use tradewind_replication::effects::Ticket;
+use tradewind_replication::times::reconnect_spread;
 
 use super::protection::PlainTextReader;
 

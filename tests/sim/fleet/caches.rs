@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use rand::RngExt;
-use tradewind_engine::purges::issuer::Receipt;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{Purge, PurgePositions, PurgeScope};
 use tradewind_model::rule::HostPattern;
+use tradewind_replication::purges::issuer::Receipt;
 use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 use tradewind_routing::cache::tags::Tags;

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use tradewind_engine::Engine;
-use tradewind_engine::port::{Changed, Effect, Event as Told, Input, Ticket};
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::protocol::follow::Report;
+use tradewind_replication::Engine;
+use tradewind_replication::effects::{Changed, Effect, Event as Told, Input, Ticket};
 
 use super::simulation::{MS, SimEvent, SimulatedFleet, index_of};
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::port::{Changed, Input, Pulled, Ticket};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::fingerprint::Fingerprint;
@@ -14,6 +13,7 @@ use tradewind_model::ledger::head::{Head, Position};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::limits;
+use tradewind_replication::effects::{Changed, Input, Pulled, Ticket};
 
 #[derive(Default)]
 pub struct Checks {

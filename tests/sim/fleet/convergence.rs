@@ -3,11 +3,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::config::Topology;
-use tradewind_engine::port::Event;
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::follow::FeedState;
+use tradewind_replication::commits::fence::Fence;
+use tradewind_replication::config::Topology;
+use tradewind_replication::effects::Event;
 use tradewind_test_support::sized;
 
 use super::authority::Authority;

@@ -1,7 +1,7 @@
 //! Overrides are kept when names and keys of the cluster's members change.
 
-use tradewind_engine::port::OverrideWrite;
 use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_replication::effects::OverrideWrite;
 
 use super::authority::Authority;
 use super::seed;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::commits::fence::Fence;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
+use tradewind_replication::commits::fence::Fence;
 use tradewind_test_support::sized;
 
 use super::authority::Authority;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tradewind_engine::config::Topology;
 use tradewind_model::protocol::peer::NeighbourKind;
+use tradewind_replication::config::Topology;
 use tradewind_test_support::sized;
 
 use super::seed;

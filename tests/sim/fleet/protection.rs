@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::port::OverrideWrite;
-use tradewind_engine::protection::order::order_overrides;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::{Outline, OutlineReader, Protection, ProtectionKind};
+use tradewind_replication::effects::OverrideWrite;
+use tradewind_replication::protection::order::order_overrides;
 use tradewind_test_support::seeds;
 
 use super::seed;

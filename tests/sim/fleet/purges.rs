@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::purges::logs::{PurgeLogs, RETAINED_BYTES};
 use tradewind_model::protocol::purge::{PurgePositions, PurgeScope};
+use tradewind_replication::purges::logs::{PurgeLogs, RETAINED_BYTES};
 
 use super::caches::{Mechanism, PAGES, purge_of};
 use super::seed;

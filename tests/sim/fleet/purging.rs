@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
-use tradewind_engine::port::{Effect, Input, StreamMessage, Ticket};
-use tradewind_engine::purges::cursor::Cursor;
-use tradewind_engine::purges::issuer::{BatchSigner, Issuer, Receipt};
-use tradewind_engine::purges::logs::PurgeLogs;
-use tradewind_engine::purges::port::{PurgeEffect, PurgeInput};
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::{PurgeBatch, PurgeUpdate};
+use tradewind_replication::effects::{Effect, Input, StreamMessage, Ticket};
+use tradewind_replication::purges::cursor::Cursor;
+use tradewind_replication::purges::effects::{PurgeEffect, PurgeInput};
+use tradewind_replication::purges::issuer::{BatchSigner, Issuer, Receipt};
+use tradewind_replication::purges::logs::PurgeLogs;
 
 use super::caches::{Cache, Mechanism, Origin};
 use super::simulation::{SimEvent, SimulatedFleet, address, index_of};

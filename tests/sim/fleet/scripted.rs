@@ -6,9 +6,9 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use tradewind_engine::port::{Event, Expected, OverrideWrite};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::record::Body;
+use tradewind_replication::effects::{Event, Expected, OverrideWrite};
 use tradewind_test_support::repository_path;
 
 use super::simulation::{MS, Options, SimulatedFleet};

@@ -6,12 +6,6 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::Engine;
-use tradewind_engine::config::{EngineConfig, Pace, StoredState, Topology};
-use tradewind_engine::port::{
-    Event as Told, Expected, Input, OverrideWrite, PullWhat, Pulled, StreamMessage, Ticket,
-    WriteRefused, Written,
-};
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId};
 use tradewind_model::ledger::delta::Changes;
 use tradewind_model::ledger::head::Position;
@@ -19,6 +13,12 @@ use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_replication::Engine;
+use tradewind_replication::config::{EngineConfig, Pace, StoredState, Topology};
+use tradewind_replication::effects::{
+    Event as Told, Expected, Input, OverrideWrite, PullWhat, Pulled, StreamMessage, Ticket,
+    WriteRefused, Written,
+};
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;

@@ -3,12 +3,12 @@
 use std::net::Ipv4Addr;
 
 use rand::RngExt;
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::{NodeId, Revision};
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::samples::id;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_test_support::sized;
 
 use super::{BLOG, Event, Fault, FaultSimulation, PROMO, Place, RULES, SHOP, Scanner};

@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 
-use tradewind_engine::fault_locations::sampler::Sampler;
-use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::budget::SummaryBudget;
@@ -20,6 +18,8 @@ use tradewind_model::reports::refusal::{
 use tradewind_model::reports::summary::{NodeDetails, TrafficSummary};
 use tradewind_model::reports::traffic::{Attempts, TargetCondition, TargetTraffic};
 use tradewind_model::rule::target::TargetAddress;
+use tradewind_monitor::fault_locations::sampler::Sampler;
+use tradewind_monitor::traffic::turns::{RuleUpdate, Turns};
 
 pub(super) const PODS: usize = 4;
 

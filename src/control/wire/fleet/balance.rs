@@ -1,12 +1,12 @@
 //! The labels in the fleet document that describe a rule's standby targets, region preferences and
 //! sticky cookie.
 
-use tradewind_engine::problems::level_problems::standbys_in_use;
-use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Rule;
 use tradewind_model::rule::balance::{RegionName, RegionPreference};
 use tradewind_model::text::plural::plural;
+use tradewind_monitor::problems::level_problems::standbys_in_use;
+use tradewind_monitor::traffic::overview::Overview;
 
 use super::document::rules::Label;
 

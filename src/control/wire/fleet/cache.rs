@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::{CacheRequests, CacheResult, CacheSize};
 use tradewind_model::rule::Rule;
 use tradewind_model::rule::cache::CacheFilter;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 
 use super::document::rules::Label;
 use super::document::traffic::{Cache, CacheStats, CachedRule, Unstored};

@@ -1,11 +1,11 @@
 //! What an orchestrator or a node knows when it writes the fleet document.
 
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
+use tradewind_monitor::traffic::overview::{Overview, Rules};
 
 use super::document::Source;
 use super::document::changes::Change;

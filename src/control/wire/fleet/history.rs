@@ -1,10 +1,10 @@
 //! The key `history`: the last hour of the fleet, or a period of one rule or node.
 
-use tradewind_engine::traffic::timelines::{ChartOutcome, Interval, TimelineSubject};
-use tradewind_engine::traffic::window::STEP;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::traffic::Requests;
+use tradewind_monitor::traffic::timelines::{ChartOutcome, Interval, TimelineSubject};
+use tradewind_monitor::traffic::window::STEP;
 
 use super::document::traffic::History;
 use super::facts::FleetFacts;

@@ -3,14 +3,14 @@
 //!
 //! Each list has at most `MAX_ROWS` entries, the worst first, and a total beside it.
 
-use tradewind_engine::problems::certificate_states::{CertificateStates, CertificateStatus};
-use tradewind_engine::problems::relay_states::RelayOverview;
-use tradewind_engine::problems::sync_sources::SourceStatus;
-use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::protocol::sync_source::MARKER;
+use tradewind_monitor::problems::certificate_states::{CertificateStates, CertificateStatus};
+use tradewind_monitor::problems::relay_states::RelayOverview;
+use tradewind_monitor::problems::sync_sources::SourceStatus;
+use tradewind_monitor::traffic::overview::Rules;
 
 use super::document::FleetDocument;
 use super::document::inventory::{CertificateEntry, RelayEntry, SyncEntry};

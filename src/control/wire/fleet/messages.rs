@@ -1,15 +1,15 @@
 //! The messages of the fleet service: what the orchestrator knows of its nodes.
 
 use prost::Message;
-use tradewind_engine::fleet::followers::{Follower, Followers};
-use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, node_state};
-use tradewind_engine::fleet::propagation::CommitReach;
-use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::report_details::IndirectReport;
+use tradewind_monitor::fleet::followers::{Follower, Followers};
+use tradewind_monitor::fleet::node_state::{Observation, SAME_NAME, node_state};
+use tradewind_monitor::fleet::propagation::CommitReach;
+use tradewind_monitor::problems::relay_regions::relay_address;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 

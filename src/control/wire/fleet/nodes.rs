@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tradewind_engine::fleet::node_state::NodeState::{Behind, Gone, Live, ShutDown, Silent};
-use tradewind_engine::problems::detour_problems::detours_by_regions;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::report_details::{DetourLink, NeighbourLink};
+use tradewind_monitor::fleet::node_state::NodeState::{Behind, Gone, Live, ShutDown, Silent};
+use tradewind_monitor::problems::detour_problems::detours_by_regions;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_rules::word::Word;
 
 use super::document::nodes::ShownState::{self, Assessed};

@@ -6,12 +6,12 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use tradewind_engine::protection::scope::{Scope, SiteIndex};
-use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, PathMatch, Rule};
+use tradewind_monitor::traffic::overview::Rules;
+use tradewind_replication::protection::scope::{Scope, SiteIndex};
 use tradewind_routing::matching::matcher::covers;
 use tradewind_rules::filters;
 use tradewind_rules::filters::applied::{AppliedFilter, Extent, applied_filters};
@@ -224,10 +224,10 @@ mod tests {
     use tradewind_model::ids::Version;
     use tradewind_model::rule::{HostPattern, NodeSelector};
     use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::wire::version::RuleVersion;
 
     use super::*;
     use crate::wire::rules::scope::rule_scope;
-    use tradewind_rules::wire::version::RuleVersion;
 
     const RULES: &str = "
 - { id: all, data: { site: {}, filters: [{ rateLimit: { rate: 100/min } }, { compression: {} }] } }

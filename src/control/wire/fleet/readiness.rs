@@ -1,8 +1,8 @@
 //! The keys `drained` and `notReady` of the regions in the fleet document.
 
-use tradewind_engine::problems::readiness::{DrainedRegion, not_ready_regions};
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::Moment;
+use tradewind_monitor::problems::readiness::{DrainedRegion, not_ready_regions};
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 
 use super::document::FleetDocument;
 use super::document::nodes::{Drained, NotReady};

@@ -2,10 +2,10 @@
 
 use std::cmp::Reverse;
 
-use tradewind_engine::refusals::stats::{RefusalStep, RefusalSums, RefusedShare};
-use tradewind_engine::traffic::window::STEP;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::refusal::StatusClasses;
+use tradewind_monitor::refusals::stats::{RefusalStep, RefusalSums, RefusedShare};
+use tradewind_monitor::traffic::window::STEP;
 
 use super::document::FleetDocument;
 use super::document::traffic::{History, Refusal, TrafficStats};

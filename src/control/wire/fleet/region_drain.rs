@@ -1,6 +1,6 @@
 //! Checks a region drain against the state of the fleet, in order to refuse mistakes.
 
-use tradewind_engine::fleet::node_state::NodeState::{Gone, ShutDown, Silent};
+use tradewind_monitor::fleet::node_state::NodeState::{Gone, ShutDown, Silent};
 use tradewind_rules::schema::problems::closest;
 
 use super::document::FleetDocument;

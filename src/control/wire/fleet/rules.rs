@@ -3,10 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::traffic::overview::Overview;
-use tradewind_engine::traffic::stats::UnansweredRequests;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::reports::traffic::share;
@@ -16,6 +12,10 @@ use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target,
     TargetAddress, sets,
 };
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::Finding;
+use tradewind_monitor::traffic::overview::Overview;
+use tradewind_monitor::traffic::stats::UnansweredRequests;
 use tradewind_rules::filters;
 use tradewind_rules::filters::delegation::Delegation;
 

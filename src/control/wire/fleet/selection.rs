@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tradewind_engine::traffic::overview::TargetStateKind;
-use tradewind_engine::traffic::timelines::TimelineSubject;
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_monitor::traffic::overview::TargetStateKind;
+use tradewind_monitor::traffic::timelines::TimelineSubject;
 use tradewind_proto::v1::GetFleetRequest;
 use tradewind_rules::word::Word;
 

@@ -3,16 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tradewind_engine::problems::target_problems::{faults, hanging};
-use tradewind_engine::traffic::overview::{
-    Failure, Overview, TargetOverview, TargetState, failing_rules_by_target,
-};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::traffic::{Attempts, share};
 use tradewind_model::rule::TargetAddress;
+use tradewind_monitor::problems::target_problems::{faults, hanging};
+use tradewind_monitor::traffic::overview::{
+    Failure, Overview, TargetOverview, TargetState, failing_rules_by_target,
+};
 
 use super::document::traffic::{
     Flow, RegionFlow, RegionTargets, ReplicaEntry, ReplicaState, TargetEntry, TargetUser,

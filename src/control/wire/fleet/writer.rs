@@ -3,8 +3,8 @@
 //! Fields that the writing process does not know are absent. Invariant: the number of entries is
 //! bounded, whatever the size of the fleet. `nodesTotal` and `rulesTotal` give the full counts.
 
-use tradewind_engine::fleet::node_state::Severity;
 use tradewind_model::moment::millis;
+use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_proto::convert::Field;
 
 use super::document::FleetDocument;

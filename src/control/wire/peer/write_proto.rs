@@ -1,14 +1,13 @@
 //! A write that a node forwards to an orchestrator, as protobuf and back.
 
-use tradewind_engine::commits::write::Intent;
-use tradewind_engine::commits::write::Outcome;
-use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::{RuleId, Version, WriteId};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Body;
+use tradewind_monitor::protection_warnings::Warning;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1::rule_write;
 use tradewind_proto::{field, v1 as proto};
+use tradewind_replication::commits::write::{Intent, Outcome};
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::rule_to_proto;
 

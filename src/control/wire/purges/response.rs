@@ -5,14 +5,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tradewind_engine::purges::issuer::Receipt;
-use tradewind_engine::purges::logs::PurgeLogs;
-use tradewind_engine::purges::progress::{NodeNames, Progress};
 use tradewind_model::protocol::purge::{LogId, Purge};
+use tradewind_monitor::purge_progress::{NodeNames, Progress};
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::purge::Scope;
+use tradewind_replication::purges::issuer::Receipt;
+use tradewind_replication::purges::logs::PurgeLogs;
 
 /// The number of purges that `tradewind purge --list` and `GET /v1/purges` show.
 pub const LISTED_PURGES: usize = 100;

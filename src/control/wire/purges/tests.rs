@@ -1,13 +1,13 @@
 //! Requests are normalised or refused, and batches survive the wire with their signatures.
 
 use serde_json::{Value, json};
-use tradewind_engine::purges::issuer::{BatchSigner, Issuer};
-use tradewind_engine::purges::logs::PurgeLogs;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::protocol::purge::{PurgePositions, PurgeScope};
 use tradewind_model::protocol::purge_batch::{NO_CLUSTER, PurgeUpdate};
 use tradewind_model::rule::HostPattern;
+use tradewind_replication::purges::issuer::{BatchSigner, Issuer};
+use tradewind_replication::purges::logs::PurgeLogs;
 
 use super::batch_proto::{decode_update, encode_update, parse_positions, positions_text};
 use super::request::{InvalidPurge, PurgeRequest};

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tradewind_engine::problems::readiness::{ReadyRule, RequiredRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{Drain, drain_rule_id, is_drain_rule_id};
+use tradewind_monitor::problems::readiness::{ReadyRule, RequiredRule};
 use tradewind_proto::v1 as proto;
 use tradewind_rules::wire::rollout_proto::newest;
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};

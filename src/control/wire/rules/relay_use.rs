@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tradewind_engine::problems::relay_warnings::RelayUse;
 use tradewind_model::ids::RuleId;
+use tradewind_monitor::problems::relay_warnings::RelayUse;
 use tradewind_rules::wire::version::RuleVersion;
 
 /// Returns the regions that a rule reaches through relays, and the nodes that do so. Returns `None`

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_engine::protection::scope::{Scope, ServedHosts};
 use tradewind_model::ids::RuleId;
+use tradewind_replication::protection::scope::{Scope, ServedHosts};
 use tradewind_rules::schema::text;
 use tradewind_rules::wire::rollout_proto::{newest, versions};
 use tradewind_rules::wire::version::RuleVersion;

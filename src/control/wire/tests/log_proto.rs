@@ -1,8 +1,5 @@
 //! Claims about entries of the shared log as bytes.
 
-use tradewind_engine::commits::history_entry::HistoryKind;
-use tradewind_engine::commits::sequencer::Commits;
-use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::EditOrigin;
@@ -10,6 +7,9 @@ use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
 use tradewind_model::samples;
+use tradewind_replication::commits::history_entry::HistoryKind;
+use tradewind_replication::commits::sequencer::Commits;
+use tradewind_replication::commits::write::{Intent, Write};
 
 use super::*;
 

@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep_until};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 use tradewind_control::wire::fleet::messages::propagation_response;
-use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
@@ -18,6 +17,7 @@ use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::protocol::grpc_timeout;
 use tradewind_model::words;
 use tradewind_proto::v1::{GetPropagationResponse, WaitForRulesRequest, WaitForRulesResponse};
+use tradewind_replication::times::TIMES;
 use tradewind_rules::wire::rollout_proto::versions;
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -5,9 +5,9 @@
 
 use tonic::Status;
 use tradewind_control::wire::stream::follow_proto::follow_frames;
-use tradewind_engine::purges::cursor::Cursor;
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
+use tradewind_replication::purges::cursor::Cursor;
 
 use super::{NodeStream, Out, send};
 

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
 use tradewind_control::wire::stream::follow_proto::{budget_frame, follow_frames};
-use tradewind_engine::commits::fence::{HeadVerdict, judge_head};
 use tradewind_model::ledger::head::{Position, SignedHead};
 use tradewind_model::protocol::exchange::FromOrchestrator;
+use tradewind_replication::commits::fence::{HeadVerdict, judge_head};
 
 use super::{NodeStream, Out, send};
 use crate::command::DriverCommand;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_engine::fleet::node_state::{NodeState, Severity};
 use tradewind_model::text::plural::plural;
+use tradewind_monitor::fleet::node_state::{NodeState, Severity};
 
 use super::node_table::is_lost;
 use super::problem_text::{journal_entry, problem_json, problem_line};

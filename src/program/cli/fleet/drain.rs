@@ -13,10 +13,10 @@ use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::nodes::Drained;
 use tradewind_control::wire::fleet::region_drain::RegionStates;
 use tradewind_control::wire::rules::readiness;
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::drain_rule_id;
 use tradewind_model::text::suggested_command::SuggestedCommand;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_rules::wire::version::RuleVersion;
 

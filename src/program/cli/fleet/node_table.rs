@@ -1,9 +1,8 @@
 //! The nodes in `status`, as a table and as JSON.
 
 use serde_json::{Value, json};
-use tradewind_engine::fleet::node_state::NodeState::{
-    self, Draining, Gone, Live, ShutDown, Silent,
-};
+use tradewind_monitor::fleet::node_state::NodeState;
+use tradewind_monitor::fleet::node_state::NodeState::{Draining, Gone, Live, ShutDown, Silent};
 
 use crate::cli::suggestions::addressed;
 use crate::console::client::{NodeStatus, Report};

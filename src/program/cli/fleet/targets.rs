@@ -5,9 +5,9 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
 use tradewind_control::wire::fleet::document::traffic::TargetEntry;
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection, MAX_LIMIT};
-use tradewind_engine::fleet::problem::named;
-use tradewind_engine::traffic::overview::TargetStateKind;
 use tradewind_model::text::plural::plural;
+use tradewind_monitor::fleet::problem::named;
+use tradewind_monitor::traffic::overview::TargetStateKind;
 use tradewind_rules::word::Word;
 
 use super::document::DocumentSource;

@@ -7,8 +7,8 @@ use serde_json::json;
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::traffic::{TargetEntry, TrafficStats};
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
-use tradewind_engine::traffic::overview::TargetStateKind;
 use tradewind_model::reports::cache_traffic::CacheResult;
+use tradewind_monitor::traffic::overview::TargetStateKind;
 
 use super::document::DocumentSource;
 use super::stats::{connection_table, millis, number, percent};

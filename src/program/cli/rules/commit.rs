@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
-use tradewind_engine::commits::write::Outcome;
 use tradewind_model::moment::millis;
 use tradewind_model::text::plural::plural;
+use tradewind_replication::commits::write::Outcome;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tradewind_engine::fleet::problem_kind::ProblemKind;
 use tradewind_model::rule::Target;
+use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_rules::wire::document::ParsedRule;
 
 use crate::cli::suggestions::addressed;

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::changes::VersionChange;
-use tradewind_engine::commits::history_entry::HistoryKind;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::HISTORY;
 use tradewind_model::moment::millis;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_replication::commits::history_entry::HistoryKind;
 use tradewind_rules::schema::quantity::parse_duration;
-use tradewind_rules::wire::document::rollout_json;
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::document::{rollout_json, rule_data_to_json};
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::commit::{CommitOptions, Wait, commit};

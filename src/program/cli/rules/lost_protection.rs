@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::scope::served_hosts;
-use tradewind_engine::protection::warnings::removed_protection;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::outline::RuleChange;
+use tradewind_monitor::protection_warnings::removed_protection;
 use tradewind_orchestrator::{passthrough_warnings, side_effect_warnings};
 use tradewind_rules::wire::version::RuleVersion;
 

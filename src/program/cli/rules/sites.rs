@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::protection::SiteSummary;
-use tradewind_engine::protection::scope::Scope;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, HostPattern};
+use tradewind_replication::protection::scope::Scope;
 use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -8,10 +8,10 @@ use tradewind_control::wire::rules::safety::facts::SafetyFacts;
 use tradewind_control::wire::rules::safety::hazard::{HazardKind, hazards};
 use tradewind_control::wire::rules::safety::upgrade::{ChangeKind, upgrade_changes};
 use tradewind_control::wire::rules::safety::write_check::is_synced;
-use tradewind_engine::protection::auth_services::auth_service_warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Action;
 use tradewind_model::text::plural::plural;
+use tradewind_replication::protection::auth_services::auth_service_warning;
 use tradewind_rules::wire::document::ParsedRule;
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -10,7 +10,6 @@ use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::background;
-use tradewind_engine::config::Pace;
 use tradewind_model::ids::{NodeId, PeerAddr};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::limits;
@@ -28,6 +27,7 @@ use tradewind_platform::storage::text_file;
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::service;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_replication::config::Pace;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::schema::can_name_region;
 

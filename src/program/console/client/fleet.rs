@@ -8,7 +8,7 @@ use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::fleet::selection::FleetSelection;
 use tradewind_control::wire::groups_proto::GroupRow;
-use tradewind_engine::fleet::node_state::Severity;
+use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::NodeStatus;

@@ -5,8 +5,6 @@ use serde::Serialize;
 use tonic::Streaming;
 use tradewind_control::wire::fleet::document::changes::VersionChange;
 use tradewind_control::wire::grpc_status::was_not_sent;
-use tradewind_engine::commits::history_entry::HistoryKind;
-use tradewind_engine::commits::write::Outcome;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::rule::rollout::Rollout;
@@ -14,6 +12,8 @@ use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use tradewind_proto::v1::rule_write;
+use tradewind_replication::commits::history_entry::HistoryKind;
+use tradewind_replication::commits::write::Outcome;
 use tradewind_rules::wire::document::{
     ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };

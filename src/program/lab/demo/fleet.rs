@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
-use tradewind_engine::config::Pace;
 use tradewind_model::ids::NodeId;
 use tradewind_node::{Node, NodeOptions, TrafficOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
 use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_replication::config::Pace;
 
 use super::arguments::DemoCommand;
 use super::certificates::RelayAuthority;

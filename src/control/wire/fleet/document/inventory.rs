@@ -2,10 +2,10 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tradewind_engine::problems::certificate_states::CertificateState;
-use tradewind_engine::problems::relay_states::RelayCondition;
-use tradewind_engine::problems::sync_sources::SourceState;
 use tradewind_model::protocol::sync_source::SourceKind;
+use tradewind_monitor::problems::certificate_states::CertificateState;
+use tradewind_monitor::problems::relay_states::RelayCondition;
+use tradewind_monitor::problems::sync_sources::SourceState;
 use tradewind_rules::word::Word;
 
 /// A `sync` process and the rules that it manages under its prefix.

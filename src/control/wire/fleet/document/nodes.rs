@@ -6,11 +6,11 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use tradewind_engine::fleet::node_state::NodeState;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::words;
 use tradewind_model::words::Words;
+use tradewind_monitor::fleet::node_state::NodeState;
 use tradewind_rules::word::Word;
 
 use super::traffic::TrafficStats;

@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{ClauseRole, Finding, Urgency};
-use tradewind_engine::problems::assessment::presentation::headline;
 use tradewind_model::moment::Moment;
+use tradewind_monitor::fleet::node_state::Severity;
+use tradewind_monitor::fleet::problem::{ClauseRole, Finding, Urgency};
+use tradewind_monitor::problems::assessment::presentation::headline;
 use tradewind_proto::codecs::{AsIs, EmptyIsNone};
 use tradewind_proto::convert::Field;
 use tradewind_proto::{codecs, message, v1 as proto};

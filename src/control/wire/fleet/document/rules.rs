@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tradewind_engine::problems::certificate_states::CertificateState;
+use tradewind_monitor::problems::certificate_states::CertificateState;
 use tradewind_rules::word::Word;
 
 use super::events::RecentEvents;

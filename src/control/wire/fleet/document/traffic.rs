@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tradewind_engine::traffic::overview::TargetStateKind;
 use tradewind_model::reports::fault_locations::ReplicaFault;
 use tradewind_model::words::Words;
+use tradewind_monitor::traffic::overview::TargetStateKind;
 use tradewind_rules::word::Word;
 
 /// Recent request stats for the fleet, a region or a rule.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::Rules;
-use tradewind_engine::traffic::turns::{RuleUpdate, Turns};
 use tradewind_model::ids::Version;
 use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes};
 use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::samples::{forwarding, id, node, s};
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
+use tradewind_monitor::traffic::overview::Rules;
+use tradewind_monitor::traffic::turns::{RuleUpdate, Turns};
 use tradewind_platform::telemetry::request_metrics::RuleCounters;
 
 use super::document_of;

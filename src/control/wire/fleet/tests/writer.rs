@@ -7,11 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tradewind_engine::problems::traffic_problems::traffic_problems;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::ids::{Epoch, Revision, Version};
-use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ids::{Epoch, NodeId, Revision, RuleId, Version};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::latencies::Latencies;
@@ -22,6 +18,9 @@ use tradewind_model::reports::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 use tradewind_model::samples::{first_traffic, rule_traffic};
+use tradewind_monitor::problems::traffic_problems::traffic_problems;
+use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
+use tradewind_monitor::traffic::overview::{Overview, Rules};
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_rules::word::Word;
 

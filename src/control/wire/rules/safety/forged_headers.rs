@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_engine::protection::host_index::{HostIndex, narrower};
 use tradewind_model::rule::HostPattern;
+use tradewind_replication::protection::host_index::{HostIndex, narrower};
 use tradewind_rules::filters::header_spelling::common_spelling;
 use tradewind_rules::wire::header_use::Reader;
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
+use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::facts::{Purpose, SafetyFacts};

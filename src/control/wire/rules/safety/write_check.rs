@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::sync_source::Marker;
 use tradewind_model::rule::HostPattern;
+use tradewind_monitor::protection_warnings::Warning;
 use tradewind_rules::wire::rollout_proto::newest;
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tradewind_engine::commits::write::Outcome;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::storage::deferred;
 use tradewind_proxy::upstream::resolve::LocalTargets;
+use tradewind_replication::commits::write::Outcome;
 use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 
