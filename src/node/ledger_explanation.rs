@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tradewind_control::port::explain::ExplainedRequest;
+use tradewind_matching::pools::Pools;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
@@ -18,7 +19,6 @@ use tradewind_proxy::phases::explain::request::host_of;
 use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
-use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::combined_settings::SettingsLevel;
 use tradewind_rules::wire::document::{decode_rule_data, may_be_for_host};
 use tradewind_rules::wire::named_hosts::NamedHosts;

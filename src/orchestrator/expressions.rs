@@ -4,13 +4,13 @@
 //! ledger count towards the total, but are never refused.
 
 use bytes::Bytes;
+use tradewind_matching::regex_sizes;
+use tradewind_matching::regex_sizes::RegexSizes;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_replication::commits::write::Intent;
-use tradewind_routing::matching::regex_sizes;
-use tradewind_routing::matching::regex_sizes::RegexSizes;
 use tradewind_rules::wire::document::{decode_rule_data, has_expressions};
 use tradewind_rules::wire::rollout_proto::decode;
 
@@ -40,7 +40,7 @@ impl ExpressionSizes {
         let mut next = self.clone();
         for Intent { id, body, .. } in intents {
             let bytes = bytes_of(body);
-            let refused = |why: tradewind_routing::matching::expression::RegexRefused| why.reason;
+            let refused = |why: tradewind_matching::expression::RegexRefused| why.reason;
             let fits = next.0.check(id, bytes).map_err(refused);
             fits.map_err(|reason| TooLarge { rule: id.clone(), reason })?;
             next.0.set(id, bytes);

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::rules::readiness::required_rule;
 use tradewind_control::wire::token_proto::token_records;
+use tradewind_matching::pools::Pools;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_node;
@@ -47,7 +48,6 @@ use tradewind_platform::identity::token_record::TokenState;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_replication::commits::fence::Fence;
 use tradewind_replication::commits::history_entry::RuleHistoryEntry;
-use tradewind_routing::pools::Pools;
 
 use super::certificates::uploads::UploadKeys;
 use super::dependencies::Dependencies;

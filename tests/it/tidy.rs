@@ -16,8 +16,17 @@ use imports::{ItemPath, Modules};
 
 static MODULES: LazyLock<Modules> = LazyLock::new(Modules::of_the_workspace);
 
-/// Layers that decide: they do no IO, read no clock, and do the same again for the same seed.
-const DETERMINISTIC: [&str; 4] = ["model", "replication", "monitor", "routing"];
+/// The code that decides: it does no IO, reads no clock, and does the same again for the same seed.
+const DETERMINISTIC: [&str; 8] = [
+    "model/",
+    "replication/",
+    "balancer/",
+    "matching/",
+    "monitor/",
+    "proxy/cache/policy/",
+    "proxy/phases/rate_limit/gcra.rs",
+    "proxy/routes/checks/hysteresis.rs",
+];
 
 /// Beginnings of paths that do IO or read a clock. `tracing` is allowed, because no decision depends on a log.
 const IO: [&str; 19] = [
@@ -62,10 +71,16 @@ const GENERATED: [&str; 8] = [
 const CYCLE: usize = 6;
 
 #[test]
-fn deterministic_crates_do_no_io() {
+fn deterministic_code_does_no_io() {
     let mut wrong = Vec::new();
-    let deciding = |path: &ItemPath| path.first().is_some_and(|l| DETERMINISTIC.contains(&&**l));
-    for (path, module) in MODULES.iter().filter(|(path, _)| deciding(path)) {
+    for place in DETERMINISTIC {
+        assert!(
+            MODULES.iter().any(|(_, module)| module.file.starts_with(place)),
+            "{place} is gone"
+        );
+    }
+    let decides = |file: &str| DETERMINISTIC.iter().any(|place| file.starts_with(place));
+    for (path, module) in MODULES.iter().filter(|(_, module)| decides(&module.file)) {
         for named in MODULES.named(path) {
             let text = named.join("::");
             if IO.iter().any(|io| text.starts_with(io))

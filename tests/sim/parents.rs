@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_balancer::parents::rank;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{AppliedPurges, LogId, Purge, PurgeScope};
 use tradewind_model::protocol::required_purges::{MAX_LISTED_LOGS, RequiredPurges};
-use tradewind_routing::cache::parents::rank;
-use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
-use tradewind_routing::cache::tags::Tags;
+use tradewind_proxy::cache::policy::resource::Resource;
+use tradewind_proxy::cache::policy::stamps::{Stamp, Stamps, Subject, Verdict};
+use tradewind_proxy::cache::policy::tags::Tags;
 
 const NODES: usize = 4;
 /// The first nodes are the parents.

@@ -12,7 +12,7 @@ use tradewind_model::rule::rate_limit::{
     BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport,
 };
 use tradewind_monitor::traffic::usage::UsageSums;
-use tradewind_routing::rate_limit::{Bucket, may_defer_report};
+use tradewind_proxy::phases::rate_limit::gcra::{Bucket, may_defer_report};
 use tradewind_test_support::seeded;
 
 /// The time over which nodes and the orchestrator collect usage.

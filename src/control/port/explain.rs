@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tradewind_matching::pools::Pools;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::rule::Rule;
-use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::explanation::ExplanationDocument;
 
 /// A function that explains how the rules in a ledger would handle a request. `query` describes the

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use prost::Message;
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::table::{Route, Table};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::ledger::head::{Beacon, Branch, SignedHead};
@@ -20,8 +22,6 @@ use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::rule::Rule;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json, rule_from_proto,
     rule_to_proto, rule_to_yaml, rules_from_yaml_or_json,

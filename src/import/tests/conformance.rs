@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::table::{Route, Table};
 use tradewind_model::moment::WallTime;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use crate::choices::Choices;

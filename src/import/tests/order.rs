@@ -6,9 +6,9 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::table::{Route, Table};
 use tradewind_model::moment::WallTime;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::table::{Route, Table};
 
 use crate::draft::Draft;
 use crate::missing::Note;

@@ -1,6 +1,6 @@
 //! Pools: named sets of targets. Any number of rules can add targets to a pool, or forward to it.
 //!
-//! This module has only the types. `routing/pools` *joins* a rule with its pools, which replaces
+//! This module has only the types. `matching/pools` *joins* a rule with its pools, which replaces
 //! each reference to a pool by the pool's targets.
 
 use std::num::NonZeroU32;

@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::watch;
+use tradewind_balancer::distance_hints::expect_distances;
 use tradewind_control::port::host_permissions::refuse_changes;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::ledger::head::Position;
@@ -26,7 +27,6 @@ use tradewind_platform::telemetry::histogram::Histogram;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
 use tradewind_replication::effects::Changed;
-use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto::old_version;
 

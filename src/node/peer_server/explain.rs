@@ -6,6 +6,7 @@ use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use http::{Request, StatusCode};
 use serde_json::json;
+use tradewind_balancer::explain::Explained;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_model::ids::RuleId;
@@ -20,7 +21,6 @@ use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::localities::{self, round};
 use tradewind_proxy::phases::explain::request::port_of;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
-use tradewind_routing::balance::explain::Explained;
 use tradewind_rules::wire::combined_settings::SettingsLevel;
 use tradewind_rules::wire::explanation::{
     AddressEntry, ExplanationDocument, RelayEntry, RelayProblemEntry, TargetEntry,

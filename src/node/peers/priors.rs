@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
+use tradewind_balancer::prior::{PeerReport, Prior, triangulate};
 use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::head::Position;
@@ -20,7 +21,6 @@ use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::table::RoutesState;
 use tradewind_proxy::routes::unmeasured::Unmeasured;
-use tradewind_routing::balance::prior::{PeerReport, Prior, triangulate};
 
 use super::client::PeerClient;
 use crate::view::NodeView;

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tradewind_balancer::penalty_reason::PenaltyReason;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::{
     DetourLink, MAX_LINKS, NeighbourLink, NodeLinks, ProcessStats, TargetLink,
@@ -12,7 +13,6 @@ use tradewind_model::protocol::report_details::{
 use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::balance::penalty_reason::PenaltyReason;
 
 use crate::view::NodeView;
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use tradewind_balancer::RuleCells;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::fault_locations::ReplicaFault;
 use tradewind_model::reports::latency::Availability;
@@ -18,7 +19,6 @@ use tradewind_model::rule::target::TargetAddress;
 use tradewind_monitor::traffic::rule_target::EVIDENCE_TTL;
 use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, Upstream, Upstreams};
 use tradewind_proxy::routes::route_targets::RouteTargets;
-use tradewind_routing::balance::RuleCells;
 
 use super::relay_problems::RelayProblems;
 use super::replica_summary::Replicas;

@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::sync::{Notify, watch};
+use tradewind_balancer::relays::parent_health::ParentHealth;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
@@ -21,7 +22,6 @@ use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::transport::failure::RequestFailure;
 use tradewind_proxy::upstream::parents::{Parent, Parents};
 use tradewind_proxy::upstream::relays::Relaying;
-use tradewind_routing::relays::parent_health::ParentHealth;
 
 use super::parents::FleetParents;
 

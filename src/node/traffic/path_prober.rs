@@ -12,6 +12,8 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tradewind_balancer::relays::detours::{DetourAnswer, DetourId, Detours};
+use tradewind_balancer::relays::directory::{RelayDirectory, RelayId};
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize};
 use tradewind_monitor::relays::is_revoked;
@@ -19,8 +21,6 @@ use tradewind_platform::ticks;
 use tradewind_proxy::transport::failure::RequestFailure;
 use tradewind_proxy::upstream::relay_probe::{ProbeConnection, ProbeResult, probe, probe_detour};
 use tradewind_proxy::upstream::relays::{Relay, Relaying};
-use tradewind_routing::relays::detours::{DetourAnswer, DetourId, Detours};
-use tradewind_routing::relays::directory::{RelayDirectory, RelayId};
 
 use super::parent_table::{ParentId, ParentTable};
 use super::relays::KnownRelays;

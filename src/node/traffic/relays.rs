@@ -14,6 +14,8 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
+use tradewind_balancer::relays::detours::{Detours, KnownDetour};
+use tradewind_balancer::relays::directory::{KnownRelay, RelayDirectory, RelayId};
 use tradewind_control::port::token::PortAuthenticator;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
@@ -26,8 +28,6 @@ use tradewind_platform::storage::deferred;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
 use tradewind_proxy::upstream::relays::{RelayTable, Relaying, TransitRelay};
-use tradewind_routing::relays::detours::{Detours, KnownDetour};
-use tradewind_routing::relays::directory::{KnownRelay, RelayDirectory, RelayId};
 
 use super::parents::FleetParents;
 

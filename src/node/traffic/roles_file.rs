@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
+use tradewind_balancer::role::history::CheckResult;
+use tradewind_balancer::role::{Election, Guess, Member};
 use tradewind_platform::storage::deferred;
 use tradewind_proxy::routes::elections::{Elections, SavedElections};
-use tradewind_routing::role::history::CheckResult;
-use tradewind_routing::role::{Election, Guess, Member};
 
 /// The file that stores who holds each exclusive role.
 pub(crate) struct RolesFile {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tradewind_control::wire::fleet::selection::MAX_LISTED;
 use tradewind_control::wire::stream::traffic_proto;
+use tradewind_matching::pools::Pools;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
@@ -24,7 +25,6 @@ use tradewind_monitor::rollout::stages::Member;
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_monitor::traffic::overview::Rules;
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::pools::Pools;
 use tradewind_rules::schema::problems::closest;
 
 use super::document_cache::{DocumentCache, decode_rules};

@@ -1,7 +1,7 @@
 //! Finds the rules that can never match, after each change of the ledger.
 //!
 //! Reading a large ledger takes a second, so a background task does the search and readers use its
-//! latest result. `routing/matching/shadowing.rs` defines when a rule is certainly shadowed.
+//! latest result. `matching/shadowing.rs` defines when a rule is certainly shadowed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
+use tradewind_matching::shadowing::Shadowing;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
@@ -18,7 +19,6 @@ use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::{Finding, NextStep};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_replication::protection::loss::{UNENFORCED_REMEDY, unenforced_protection};
-use tradewind_routing::matching::shadowing::Shadowing;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::pools::is_same_route;
 use tradewind_rules::wire::version::RuleVersion;

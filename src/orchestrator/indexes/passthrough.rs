@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Network;
 use tradewind_model::record_kind::RecordKind;
@@ -20,7 +21,6 @@ use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::Intent;
 use tradewind_replication::protection::host_index::HostIndex;
-use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::connections::ConnectionCheck;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use tradewind_matching::pools::Pools;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
@@ -20,7 +21,6 @@ use tradewind_monitor::fleet::problem::{Finding, NextStep, named};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::Intent;
-use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::pools::{HomeRule, PoolUse};
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 

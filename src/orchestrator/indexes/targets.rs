@@ -6,12 +6,12 @@
 
 use std::sync::Mutex;
 
+use tradewind_matching::pools::Pools;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::{Rule, Target};
 use tradewind_monitor::traffic::overview::{Overview, Rules};
-use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::document::decode_rule_data;
 
 use super::ledger_index::LedgerIndex;

@@ -3,11 +3,11 @@
 use http::{HeaderMap, HeaderName, Method, request};
 use http_body::Body;
 use tradewind_model::rule::cache::CacheFilter;
-use tradewind_routing::cache::conditions;
 use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::store::CacheStore;
 use super::{cookies, signature};
+use crate::cache::policy::conditions;
 use crate::exchange::Exchange;
 
 /// Headers that make web frameworks serve a URL or method other than the one in the cache key.

@@ -8,12 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{AGE, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue, SET_COOKIE};
 use http::{Method, Response, StatusCode};
-use tradewind_routing::cache::conditions;
 
 use super::bodies;
 use super::range::{self, Requested};
-
 use super::store::CacheEntry;
+use crate::cache::policy::conditions;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::{CacheSource, ProxyBody};
 

@@ -11,11 +11,11 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tradewind_model::ids::NodeId;
-use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::terms::Terms;
 
 use super::shared_body::SharedBody;
 use super::store::{CacheKey, FetchTicket, SourceTarget};
+use crate::cache::policy::credentials::Credentials;
+use crate::cache::policy::terms::Terms;
 use crate::sharded::Sharded;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::parent_headers::ParentResult;

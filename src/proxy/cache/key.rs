@@ -10,9 +10,9 @@ use std::cell::RefCell;
 
 use http::header::{FORWARDED, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use http::uri::{PathAndQuery, Uri};
+use tradewind_balancer::sticky::Visit;
 use tradewind_model::rule::cache::CacheFilter;
 use tradewind_model::rule::{Balance, HashKey};
-use tradewind_routing::balance::sticky::Visit;
 use tradewind_rules::filters::{ReceivedRequest, cookie_pairs};
 
 use super::store::CacheKey;

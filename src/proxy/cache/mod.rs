@@ -1,4 +1,4 @@
-//! The response cache. Its decisions that need no IO are in `routing/cache/`.
+//! The response cache. Its decisions that need no IO are in `policy`.
 //!
 //! Begin with `phase`, which the pipeline calls.
 //!
@@ -41,6 +41,7 @@ pub(super) mod status;
 mod fetches;
 mod shared_body;
 
+pub mod policy;
 pub mod store;
 
 pub(crate) use state::Cache;

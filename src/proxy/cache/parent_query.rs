@@ -10,9 +10,9 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::millis;
-use tradewind_routing::cache::resource::Resource;
 
 use super::store::CacheKey;
+use crate::cache::policy::resource::Resource;
 
 /// The characters that are percent-encoded. They include the space, which separates the parameters.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');

@@ -17,12 +17,12 @@ use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::cache::unstored::Unstored;
 
 use super::fetches::{Announcer, SharedHead};
 use super::request::{self, KeyedRequest};
 use super::shared_body::{Buffer, PART_BYTES, SharedBody, SharedBodyEnd};
 use super::store::{CacheEntry, CacheStore, FetchTicket, NewEntry, SourceTarget};
+use crate::cache::policy::unstored::Unstored;
 use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 

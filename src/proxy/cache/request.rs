@@ -6,12 +6,12 @@ use http::HeaderMap;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::cache::CacheFilter;
 use tradewind_model::rule::sets::SetNumber;
-use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::terms;
 
 use super::slice::Slice;
 use super::store::{CacheKey, SourceTarget};
+use crate::cache::policy::credentials::Credentials;
+use crate::cache::policy::resource::Resource;
+use crate::cache::policy::terms;
 use crate::exchange::Exchange;
 use crate::forward::messages::outgoing_head;
 use crate::forward::selection;

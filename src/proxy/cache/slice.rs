@@ -13,10 +13,10 @@ use http::StatusCode;
 use http::header::{
     ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderMap, HeaderValue,
 };
-use tradewind_routing::cache::conditions::strong_validator;
 
 use super::range;
 use super::store::{CacheEntry, CacheKey, CacheStore};
+use crate::cache::policy::conditions::strong_validator;
 
 /// The size of a slice. It is the same at all nodes, so that the slices of a child and its parent
 /// line up.

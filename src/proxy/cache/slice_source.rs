@@ -11,8 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::RANGE;
 use http_body::Body;
-use tradewind_routing::cache::conditions;
-use tradewind_routing::cache::unstored::Unstored;
 
 use super::request::{self, KeyedRequest};
 use super::served::CacheResponse;
@@ -20,6 +18,8 @@ use super::slice::{SLICE_BYTES, Slice};
 use super::state::Cache;
 use super::store::{CacheEntry, CacheLookup};
 use super::{bodies, range, serve};
+use crate::cache::policy::conditions;
+use crate::cache::policy::unstored::Unstored;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::CacheSource;
 

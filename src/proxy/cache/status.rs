@@ -5,9 +5,9 @@ use std::io::Write;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_platform::telemetry::access_log::json_text;
-use tradewind_routing::cache::unstored::Unstored;
 
 use super::bypass::Bypass;
+use crate::cache::policy::unstored::Unstored;
 
 pub(crate) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 

@@ -4,11 +4,11 @@ use http::{HeaderValue, Response};
 use tradewind_model::hash;
 use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_model::rule::cache::ParentChoice;
-use tradewind_routing::cache::credentials::Credentials;
 
 use super::parent_query::ParentQuery;
 use super::request::KeyedRequest;
 use super::store::FetchTicket;
+use crate::cache::policy::credentials::Credentials;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::seq::SliceRandom;
-use tradewind_routing::plan::{MAX_FAILED_RELAYS, MAX_TARGETS_PER_LOCALITY};
+use tradewind_balancer::plan::{MAX_FAILED_RELAYS, MAX_TARGETS_PER_LOCALITY};
 
 use super::tester::{TestedPaths, Tester, Via};
 use crate::routes::active::ActiveRoute;

@@ -10,8 +10,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::{sleep_until, timeout};
-use tradewind_routing::balance::{FailoverCost, SECOND_CHANCE};
-use tradewind_routing::evidence::ComparisonResult;
+use tradewind_balancer::evidence::ComparisonResult;
+use tradewind_balancer::{FailoverCost, SECOND_CHANCE};
 
 use super::tester::{Tester, Via};
 use crate::upstream::happy_eyeballs;

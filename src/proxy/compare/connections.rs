@@ -4,9 +4,9 @@
 use std::rc::{self, Rc};
 use std::sync::{Arc, Weak};
 
+use tradewind_balancer::FailoverCost;
+use tradewind_balancer::evidence::ComparisonResult;
 use tradewind_model::ids::RuleId;
-use tradewind_routing::balance::FailoverCost;
-use tradewind_routing::evidence::ComparisonResult;
 
 use super::tester::{TestQuestion, TestedPaths, Tester, Via};
 use crate::exchange::Exchange;

@@ -6,11 +6,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use rand::RngExt;
-use tradewind_model::moment::{Moment, millis};
-use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
-use tradewind_routing::balance::{
+use tradewind_balancer::{
     AffectedClient, Attempt, Ejected, FailoverCost, HangStep, RequestTraits, TargetCell,
 };
+use tradewind_model::moment::{Moment, millis};
+use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, ActiveRule};

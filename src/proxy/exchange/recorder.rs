@@ -18,6 +18,7 @@ use std::time::Duration;
 use http::header::{HOST, HeaderValue, REFERER, USER_AGENT};
 use http::{HeaderMap, Method, StatusCode, request};
 use tokio::time::Instant;
+use tradewind_balancer::plan::StopReason;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::CacheResult;
@@ -33,7 +34,6 @@ use tradewind_platform::telemetry::counters::cache::CacheUse;
 use tradewind_platform::telemetry::refusals::LoggedRefusal;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
 use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord, StickyResult};
-use tradewind_routing::plan::StopReason;
 
 use self::route_cell::RouteCell;
 use crate::exchange::grpc;

@@ -13,10 +13,10 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri, request};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_balancer::pick::ChosenSet;
+use tradewind_balancer::sticky::{ReplicaTag, Visit};
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::moment::Moment;
-use tradewind_routing::balance::pick::ChosenSet;
-use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
-use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::delegation::ReplayHeaders;
 use tradewind_rules::filters::entity_tag::CompressedTag;
 use tradewind_rules::filters::{

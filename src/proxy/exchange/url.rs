@@ -7,8 +7,8 @@ use std::net::Ipv6Addr;
 
 use http::header::{HOST, HeaderMap, HeaderValue};
 use http::{Method, Uri, Version, request};
-use tradewind_routing::matching::matcher;
-use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_matching::matcher;
+use tradewind_matching::matcher::MatchInput;
 
 use crate::transport::fields::header_presence::HeaderPresence;
 use crate::transport::fields::headers;

@@ -1,12 +1,12 @@
 //! Identifies the client and URL path for which a target fails, and tries such requests at other
-//! targets. In `routing/balance`, `affected_clients` and `stuck` then decide whether the target is
+//! targets. In `balancer`, `affected_clients` and `stuck` then decide whether the target is
 //! at fault.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::StatusCode;
-use tradewind_routing::balance::{AffectedClient, RequestTraits, TargetCell, hash};
+use tradewind_balancer::{AffectedClient, RequestTraits, TargetCell, hash};
 
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRule;

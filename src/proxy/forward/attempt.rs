@@ -10,14 +10,14 @@ use std::task::Context;
 use std::time::Duration;
 
 use http::Response;
+use tradewind_balancer::path_health::Blockage;
+use tradewind_balancer::plan::{Blame, FailureCause, SendFailure};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::Scheme;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_metrics::AttemptEnd;
-use tradewind_routing::path_health::Blockage;
-use tradewind_routing::plan::{Blame, FailureCause, SendFailure};
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::body::open::{OpenBody, Undecided};

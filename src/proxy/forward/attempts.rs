@@ -7,8 +7,8 @@ use std::sync::Arc;
 use http::{Response, Version};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_balancer::plan::{Plan, PlanScope};
 use tradewind_model::moment::Moment;
-use tradewind_routing::plan::{Plan, PlanScope};
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use http::{Response, Version};
 use tokio::time::{Instant, sleep, sleep_until};
+use tradewind_balancer::path_health::ForwardingPath;
+use tradewind_balancer::plan::{ConnectionReuse, Environment, Plan};
 use tradewind_model::rule::Scheme;
-use tradewind_routing::path_health::ForwardingPath;
-use tradewind_routing::plan::{ConnectionReuse, Environment, Plan};
 
 use self::late_connection::{LateConnection, WaitEnd, may_outwait};
 use self::late_replica::ReplicaRace;

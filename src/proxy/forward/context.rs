@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tradewind_routing::plan::PlanScope;
+use tradewind_balancer::plan::PlanScope;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;

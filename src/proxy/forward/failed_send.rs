@@ -1,7 +1,7 @@
 //! Builds the `SendFailure` that the plan decides on: the cause, and how far the request got.
 
 use tokio::time::Instant;
-use tradewind_routing::plan::{
+use tradewind_balancer::plan::{
     ConnectionReuse, FailureCause, Plan, PlanScope, Pushback, RequestDelivery, SendFailure,
 };
 

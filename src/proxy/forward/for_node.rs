@@ -10,8 +10,8 @@ use http::header::SET_COOKIE;
 use http::{HeaderName, Response};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_balancer::plan::{Blame, Plan, PlanScope};
 use tradewind_model::ids::RuleId;
-use tradewind_routing::plan::{Blame, Plan, PlanScope};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, reply};

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName};
-use tradewind_routing::plan::Pushback;
+use tradewind_balancer::plan::Pushback;
 
 use crate::exchange::{Exchange, grpc};
 use crate::transport::fields::relay_headers::number;

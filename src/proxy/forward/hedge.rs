@@ -1,6 +1,6 @@
 //! `retry.hedge`: sends a copy of a late request to a second target, and takes the first good response.
 //!
-//! `routing/balance/hedge.rs` decides when and where. The caller sees a single attempt, that of the winner, so
+//! `balancer/hedge.rs` decides when and where. The caller sees a single attempt, that of the winner, so
 //! neither the client nor the cache gets anything from the loser.
 
 pub(super) mod detached;
@@ -13,11 +13,11 @@ use std::time::Duration;
 use http::{Method, request};
 use http_body::Body;
 use tokio::time::{Instant, timeout};
+use tradewind_balancer::hedge::Hedging;
+use tradewind_balancer::plan::Plan;
+use tradewind_balancer::sticky::Visit;
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::rule::Balance;
-use tradewind_routing::balance::hedge::Hedging;
-use tradewind_routing::balance::sticky::Visit;
-use tradewind_routing::plan::Plan;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;

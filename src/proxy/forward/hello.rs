@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use tokio::time::{Instant, sleep_until};
-use tradewind_routing::plan::{Environment, FailureCause, Plan, RequestDelivery, SendFailure};
+use tradewind_balancer::plan::{Environment, FailureCause, Plan, RequestDelivery, SendFailure};
 
 use crate::compare::TestQuestion;
 use crate::exchange::Exchange;

@@ -21,8 +21,8 @@
 //! Every wait is added to `WaitTimes`. `HedgeRace` acts before the loop, and `ReplayResponse` after it.
 
 use tracing::debug;
-use tradewind_routing::path_health::ForwardingPath;
-use tradewind_routing::plan::{NextSend, Plan, PlanScope, PlanStep, SendFailure};
+use tradewind_balancer::path_health::ForwardingPath;
+use tradewind_balancer::plan::{NextSend, Plan, PlanScope, PlanStep, SendFailure};
 
 use crate::forward::attempt::TargetResponse;
 use crate::forward::context::SendContext;

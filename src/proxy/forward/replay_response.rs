@@ -6,7 +6,7 @@
 
 use http::header::{CACHE_CONTROL, HeaderName, HeaderValue};
 use http::{Response, StatusCode};
-use tradewind_routing::plan::PlanScope;
+use tradewind_balancer::plan::PlanScope;
 use tradewind_rules::filters::replay_header::{asks_for_replay, instructions};
 
 use crate::exchange::Exchange;

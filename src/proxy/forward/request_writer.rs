@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::Method;
 use http_body::Body;
 use tokio::time::Instant;
-use tradewind_routing::plan::Plan;
+use tradewind_balancer::plan::Plan;
 
 use crate::exchange::expiry::{Expiry, MAX_EXPIRING_BODY};
 use crate::exchange::spliced;

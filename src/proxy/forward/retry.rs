@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use http::Method;
 use http_body::Body;
+use tradewind_balancer::plan::{BodyState, RequestKind, Retries, RetryRule};
 use tradewind_model::rule::Balance;
-use tradewind_routing::plan::{BodyState, RequestKind, Retries, RetryRule};
 
 use crate::exchange::{Exchange, grpc};
 use crate::routes::active::ActiveRule;

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
+use tradewind_balancer::hedge::Hedging;
+use tradewind_balancer::pick;
+use tradewind_balancer::pick::{Candidate, Criteria, Picked, Steering};
+use tradewind_balancer::sticky::Visit;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::sets::SetNumber;
 use tradewind_model::rule::{Balance, Outlier};
-use tradewind_routing::balance::hedge::Hedging;
-use tradewind_routing::balance::pick;
-use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
-use tradewind_routing::balance::sticky::Visit;
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;

@@ -10,12 +10,12 @@ mod send;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tradewind_model::moment::Moment;
-use tradewind_model::reports::rule_counts::RuleCounter;
-use tradewind_routing::plan::{
+use tradewind_balancer::plan::{
     Binding, Blame, Environment, FailureCause, Plan, PlanScope, PlanTiming, RequestDelivery,
     SendFailure, StopReason,
 };
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::rule_counts::RuleCounter;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};

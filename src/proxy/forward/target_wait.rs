@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
+use tradewind_balancer::plan::PlanScope;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_routing::plan::PlanScope;
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;

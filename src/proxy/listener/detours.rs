@@ -18,10 +18,10 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
+use tradewind_balancer::evidence::ComparisonResult;
+use tradewind_balancer::plan::MAX_FAILED_RELAYS;
 use tradewind_model::lock::Locked;
 use tradewind_platform::net::tcp;
-use tradewind_routing::evidence::ComparisonResult;
-use tradewind_routing::plan::MAX_FAILED_RELAYS;
 
 use crate::downstream::drain::TrafficPhase;
 use crate::exchange::worker::Worker;

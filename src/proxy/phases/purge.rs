@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::{Method, Response};
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::network::Network;
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::rule::HostPattern;
-use tradewind_routing::cache::purge_request;
-use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::schema::text::host_pattern;
 
+use crate::cache::policy::purge_request;
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::reply::LocalReply;

@@ -10,10 +10,10 @@ use std::fmt::Write;
 use http::header::{HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::table::Matched;
+use tradewind_matching::{matcher, path_prefix};
 use tradewind_model::rule::{Action, PathRewrite, Redirect};
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::table::Matched;
-use tradewind_routing::matching::{matcher, path_prefix};
 use tradewind_rules::filters::FilterInput;
 
 use crate::exchange::body::response::ProxyBody;

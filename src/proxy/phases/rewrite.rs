@@ -4,8 +4,8 @@
 use http::header::HeaderValue;
 use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri, Version, request, uri};
+use tradewind_matching::protection::interpretations;
 use tradewind_model::rule::{Alternative, PathMatch, Rewrite, Rule};
-use tradewind_routing::matching::protection::interpretations;
 use tradewind_rules::filters::kinds::rewrite::{changes_host, path_for, removes_prefix};
 
 use crate::exchange::url::BadRequest;

@@ -6,8 +6,8 @@
 //! purpose, while `access` denies direct requests for that path.
 
 use http::{Method, Uri};
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::rule::{Rewrite, TemplatePart, UrlTemplates};
-use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::{ActiveFilters, FilterInput};
 
 use crate::exchange::url;

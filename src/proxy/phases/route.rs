@@ -2,10 +2,10 @@
 //! protection that applies to the request.
 
 use http::Method;
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::preflight::Preflight;
+use tradewind_matching::table::Matched;
 use tradewind_model::rule::Action;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::preflight::Preflight;
-use tradewind_routing::matching::table::Matched;
 
 use crate::exchange::Exchange;
 use crate::exchange::url::RequestUrl;

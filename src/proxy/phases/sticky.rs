@@ -2,11 +2,12 @@
 //!
 //! The cookie is set after the cache, so that no stored response contains it.
 
+use std::sync::Arc;
+
 use http::Response;
 use http::header::{HeaderValue, SET_COOKIE};
-use std::sync::Arc;
+use tradewind_balancer::sticky::ReplicaTag;
 use tradewind_platform::telemetry::request_record::StickyResult;
-use tradewind_routing::balance::sticky::ReplicaTag;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;

@@ -9,12 +9,12 @@
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
+use tradewind_matching::condition::first_parameter;
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::protection::interpretations;
 use tradewind_model::rule::{
     PathRewrite, Redirect, RequestValue, Rewrite, TemplatePart, UrlTemplates,
 };
-use tradewind_routing::matching::condition::first_parameter;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::interpretations;
 use tradewind_rules::filters::{FilterInput, TemplateHeaders};
 
 use crate::exchange::url;

@@ -12,6 +12,12 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
+use tradewind_balancer::budget::Budget;
+use tradewind_balancer::levels::{Level, keeps_client};
+use tradewind_balancer::pick::{Candidate, LastResortScope};
+use tradewind_balancer::sticky::{ReplicaTag, Visit};
+use tradewind_balancer::{RuleCells, RuleGroup, Selector, Shortlist, TargetCell};
+use tradewind_matching::table::Route;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{AddressLatency, Availability};
@@ -21,12 +27,6 @@ use tradewind_model::rule::sets::SetNumber;
 use tradewind_model::rule::{Balance, Rule, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
-use tradewind_routing::balance::budget::Budget;
-use tradewind_routing::balance::levels::{Level, keeps_client};
-use tradewind_routing::balance::pick::{Candidate, LastResortScope};
-use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
-use tradewind_routing::balance::{RuleCells, RuleGroup, Selector, Shortlist, TargetCell};
-use tradewind_routing::matching::table::Route;
 use tradewind_rules::filters::cookies;
 
 use crate::routes::checks::HostCheck;

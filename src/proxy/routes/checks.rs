@@ -11,6 +11,7 @@ mod claims;
 mod downtime;
 pub(crate) mod exclusive;
 mod host;
+pub(crate) mod hysteresis;
 mod registry;
 pub(crate) mod rounds;
 
@@ -23,17 +24,17 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
+use tradewind_balancer::TargetCell;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{ActiveHealth, Thresholds};
-use tradewind_routing::balance::TargetCell;
-use tradewind_routing::readiness::Usability;
 
 use self::at_relays::RelayConsensus;
 use self::claims::RoleClaims;
 use self::downtime::CheckDowntime;
 pub(crate) use self::host::HostCheck;
 pub(crate) use self::registry::{CheckSettings, Checks, question, settings};
+use crate::routes::checks::hysteresis::Usability;
 use crate::routes::probe_failure::ProbeFailure;
 use crate::upstream::endpoint::Endpoint;
 

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
+use tradewind_balancer::role::Election;
+use tradewind_balancer::role::history::CheckResult;
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
-use tradewind_routing::role::Election;
-use tradewind_routing::role::history::CheckResult;
 
 use crate::routes::checks::exclusive::{ExclusiveRole, RoleSeat, Server, ServerName, identity};
 

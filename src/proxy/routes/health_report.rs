@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use tradewind_balancer::role::history::CheckResult::{Error, Other, Pass, Silent, Unknown};
+use tradewind_balancer::role::history::RoleReport;
 use tradewind_model::hash;
 use tradewind_model::lock::Locked;
-use tradewind_routing::role::history::CheckResult::{Error, Other, Pass, Silent, Unknown};
-use tradewind_routing::role::history::RoleReport;
 
 use crate::routes::checks::{HostCheck, TargetCheck};
 

@@ -7,12 +7,13 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::Forwarding;
 use tradewind_model::rule::given::Given;
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
-use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
-use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_model::rule::{
+    Balance, Buffering, Filter, Forwarding, Limits, Outlier, Retry, Rule, Timeouts,
+};
 use tradewind_rules::filters;
 use tradewind_rules::filters::ActiveFilters;
 use tradewind_rules::filters::connections::ConnectionCheck;

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::table::{Route, Table};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
 use tradewind_model::rule::ports::RulePorts;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::table::{Route, Table};
 
 /// How long a version is remembered after it was replaced.
 const RETENTION: Duration = Duration::from_hours(1);

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use http::StatusCode;
+use tradewind_balancer::role::history::{CheckResult, RoleProbe};
 use tradewind_model::rule::CheckOptions;
-use tradewind_routing::role::history::{CheckResult, RoleProbe};
 
 use crate::transport::failure::RequestFailure;
 

@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Release};
 
+use tradewind_matching::table::Table;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::readiness::{NotReady, NotReadyCause};
 use tradewind_model::rule::Action;
-use tradewind_routing::matching::table::Table;
-use tradewind_routing::readiness::{Hysteresis, Usability};
 
 use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::checks::hysteresis::{Hysteresis, Usability};
 use crate::routes::readiness_state::Readiness;
 
 /// Tracks the health of the rules that `ready` rules name, and logs each change of readiness.

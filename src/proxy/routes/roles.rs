@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
+use tradewind_balancer::role::InUse;
+use tradewind_balancer::role::history::CheckResult;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::roles::{RoleState, RuleRole};
-use tradewind_routing::role::InUse;
-use tradewind_routing::role::history::CheckResult;
 
 use crate::routes::active::{ActiveRoute, Upstream, Upstreams};
 use crate::routes::checks::HostCheck;

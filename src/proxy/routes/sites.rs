@@ -12,10 +12,10 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
 use tokio_util::sync::CancellationToken;
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::table::reservations::Reservation;
+use tradewind_matching::table::{Matched, Table};
 use tradewind_model::ids::RuleId;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::table::reservations::Reservation;
-use tradewind_routing::matching::table::{Matched, Table};
 
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::elections::Elections;

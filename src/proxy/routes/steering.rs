@@ -5,10 +5,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use tradewind_balancer::levels::{LeftOut, Level, Levels};
+use tradewind_balancer::sticky::{CookieKey, CookieValues};
 use tradewind_model::rule::balance::{RegionName, RegionPreference, Sticky};
 use tradewind_model::rule::{Rule, Target};
-use tradewind_routing::balance::levels::{LeftOut, Level, Levels};
-use tradewind_routing::balance::sticky::{CookieKey, CookieValues};
 
 use crate::upstream::endpoint::Endpoint;
 

@@ -23,15 +23,15 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
+use tradewind_balancer::sticky::CookieKey;
+use tradewind_matching::expression::RegexRefused;
+use tradewind_matching::table::{Route, Table};
 use tradewind_model::ids::{ClusterId, RuleId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Alternative, Rule};
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
-use tradewind_routing::balance::sticky::CookieKey;
-use tradewind_routing::matching::expression::RegexRefused;
-use tradewind_routing::matching::table::{Route, Table};
 
 use self::groups::RuleGroups;
 use self::names::NameState;

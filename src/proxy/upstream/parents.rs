@@ -11,11 +11,11 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use tokio::sync::Notify;
+use tradewind_balancer::parents;
+use tradewind_balancer::path_health::ForwardingPath;
 use tradewind_model::hash;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_routing::cache::parents;
-use tradewind_routing::path_health::ForwardingPath;
 
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;

@@ -2,8 +2,8 @@
 
 use tracing::field::display;
 use tracing::{info, warn};
+use tradewind_balancer::path_health::{AffectedRequests, ForwardingPath, PathFailure};
 use tradewind_model::moment::Moment;
-use tradewind_routing::path_health::{AffectedRequests, ForwardingPath, PathFailure};
 
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;

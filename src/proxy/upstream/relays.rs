@@ -19,10 +19,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tradewind_balancer::path_health::ForwardingPath;
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::net::tcp;
-use tradewind_routing::path_health::ForwardingPath;
 
 use crate::applied_purges::PurgeProgress;
 use crate::client_purges::PurgeQueue;

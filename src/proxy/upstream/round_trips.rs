@@ -4,9 +4,9 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use tradewind_balancer::parents::Distances;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::cache::parents::Distances;
 
 /// The round trips to one endpoint; shared by all traffic threads.
 #[derive(Debug, Default)]

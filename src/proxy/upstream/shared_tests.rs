@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use tradewind_balancer::path_health::ForwardingPath;
 use tradewind_model::lock::Locked;
-use tradewind_routing::path_health::ForwardingPath;
 
 /// The least time between two equal tests.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,11 +5,11 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use tradewind_model::lock::Locked;
-use tradewind_model::moment::Moment;
-use tradewind_routing::path_health::{
+use tradewind_balancer::path_health::{
     AffectedRequests, Blockage, ForwardingPath, PathAvailability, PathFailure, PathHealth,
 };
+use tradewind_model::lock::Locked;
+use tradewind_model::moment::Moment;
 
 /// Which paths reach one target.
 #[derive(Debug, Default)]

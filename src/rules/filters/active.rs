@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
+use tradewind_matching::captures::{Captured, FilterGroups};
+use tradewind_matching::condition::Conditions;
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::preflight::Preflight;
+use tradewind_matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::cache::CacheFilter;
 use tradewind_model::rule::{Alternative, Filter, Redirect, Rewrite};
-use tradewind_routing::matching::captures::{Captured, FilterGroups};
-use tradewind_routing::matching::condition::Conditions;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::preflight::Preflight;
-use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 
 use super::active_limit::{self, ActiveLimit};
 use super::auth::AuthMethod;

@@ -2,11 +2,11 @@
 //!
 //! A node sees only the address of the client and the server name of such a connection.
 
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 use tradewind_model::rule::condition::FurtherConditions;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::{Alternative, Filter, PathMatch};
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
 
 use super::kinds::{access, rate_limit};
 use super::{CertificateAuth, describe};

@@ -1,6 +1,6 @@
 //! The results of matching a request, which its filters need at later stages.
 
-use tradewind_routing::matching::captures::Captured;
+use tradewind_matching::captures::Captured;
 
 /// Records which filters apply to a request and which groups were captured. It is computed when the
 /// rule is chosen.

@@ -2,9 +2,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use tradewind_matching::captures::common_names;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter};
-use tradewind_routing::matching::captures::common_names;
 
 use super::active::Activate;
 use crate::schema::problems::Findings;

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use http::header::{COOKIE, HOST, HeaderMap, HeaderName, HeaderValue};
 use http::request;
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::rule::RequestValue;
-use tradewind_routing::matching::matcher::MatchInput;
 
 use super::filter_input::FilterInput;
 use super::header_spelling::is_read_as;

@@ -6,8 +6,8 @@
 use std::borrow::Cow;
 
 use percent_encoding::{CONTROLS, percent_encode};
+use tradewind_matching::condition::first_parameter;
 use tradewind_model::rule::{RequestValue, TemplatePart};
-use tradewind_routing::matching::condition::first_parameter;
 
 use super::kind::RuleMatch;
 use super::received_request::ReceivedRequest;

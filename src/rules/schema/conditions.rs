@@ -7,12 +7,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use tradewind_matching::expression;
+use tradewind_matching::expression::RegexRefused;
 use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
 use tradewind_model::network::Network;
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
-use tradewind_routing::matching::expression;
-use tradewind_routing::matching::expression::RegexRefused;
 
 use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::schema::read_state::ReadState;

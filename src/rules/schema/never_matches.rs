@@ -4,7 +4,7 @@
 //! These checks apply only to new rules. A rule that was accepted before stays active, because its
 //! other conditions may match.
 
-use tradewind_routing::matching::expression;
+use tradewind_matching::expression;
 
 use crate::schema::problems::{InvalidValue, quoted};
 

@@ -7,13 +7,13 @@ use std::borrow::Cow;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use http::uri::PathAndQuery;
+use tradewind_matching::matcher;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::{
     FIELD_VALUE_BYTES, HEADER_NAME_BYTES, HOST_BYTES, LABEL_BYTES, PATH_BYTES,
 };
 use tradewind_model::rule::pool::{POOL_NAME_BYTES, PoolName};
 use tradewind_model::rule::{ClientScheme, HostPattern};
-use tradewind_routing::matching::matcher;
 
 use crate::schema::problems::{InvalidValue, ProblemCode, quoted};
 use crate::schema::section::Normal;

@@ -10,10 +10,10 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{Purge, PurgePositions, PurgeScope};
 use tradewind_model::rule::HostPattern;
+use tradewind_proxy::cache::policy::resource::Resource;
+use tradewind_proxy::cache::policy::stamps::{Stamp, Stamps, Subject, Verdict};
+use tradewind_proxy::cache::policy::tags::Tags;
 use tradewind_replication::purges::issuer::Receipt;
-use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
-use tradewind_routing::cache::tags::Tags;
 
 use super::simulation::{MS, SimulatedFleet};
 

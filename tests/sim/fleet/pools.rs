@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_matching::pools::Pools;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::pool::{Pool, PoolName};
 use tradewind_model::rule::{Scheme, Target, TargetAddress};
-use tradewind_routing::pools::Pools;
 use tradewind_test_support::seeds;
 
 use super::simulation::{MS, Options, SECOND, SimulatedFleet, override_write};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use tradewind_balancer::pick::{Candidate, Criteria, Picked, Steering};
+use tradewind_balancer::{RuleCells, RuleGroup, Selector, Shortlist, TargetCell};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
-use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
-use tradewind_routing::balance::{RuleCells, RuleGroup, Selector, Shortlist, TargetCell};
 
 use super::target::Target;
 use super::traffic::MAX_RULES;

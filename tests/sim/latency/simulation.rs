@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_balancer::pick::unmeasured;
+use tradewind_balancer::prior::{PeerReport, triangulate};
+use tradewind_balancer::{AffectedClient, Attempt, FailoverCost, HangStep, TargetCell};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::{Outlier, Timeouts};
-use tradewind_routing::balance::pick::unmeasured;
-use tradewind_routing::balance::prior::{PeerReport, triangulate};
-use tradewind_routing::balance::{AffectedClient, Attempt, FailoverCost, HangStep, TargetCell};
 
 use super::node::{Node, Policy};
 use super::target::Target;

@@ -6,13 +6,13 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
+use tradewind_matching::matcher::covers;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, PathMatch, Rule};
 use tradewind_monitor::traffic::overview::Rules;
 use tradewind_replication::protection::scope::{Scope, SiteIndex};
-use tradewind_routing::matching::matcher::covers;
 use tradewind_rules::filters;
 use tradewind_rules::filters::applied::{AppliedFilter, Extent, applied_filters};
 use tradewind_rules::filters::condition_text;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_matching::matcher;
 use tradewind_model::limits;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::protocol::purge_batch::MAX_PURGES;
@@ -16,7 +17,6 @@ use tradewind_proto::codecs::AsIs;
 use tradewind_proto::conversions::purges::{MAX_HOSTS, MAX_TEXT_BYTES};
 use tradewind_proto::convert::Field;
 use tradewind_proto::{field, message, v1 as proto};
-use tradewind_routing::matching::matcher;
 use tradewind_rules::schema::text::host_pattern;
 
 pub const MAX_REQUEST_BYTES: usize = 1 << 20;

@@ -6,6 +6,7 @@ mod relayed;
 
 use std::path::Path;
 
+use tradewind_matching::expression::compiled_bytes;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::rule_set::FileRule;
 use tradewind_model::lock::Locked;
@@ -14,7 +15,6 @@ use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage};
 use tradewind_model::rule::{Action, Target};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
-use tradewind_routing::matching::expression::compiled_bytes;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::limits::TARGETS_PER_RULE;
 use tradewind_model::lock::Locked;
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::relay_routes::GRACE_PERIOD;
 use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::matching::matcher::MatchInput;
 
 use super::*;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tradewind_matching::shadowing::Shadowing;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::text::plural::plural;
 use tradewind_replication::protection::loss::{UNENFORCED_REMEDY, unenforced_protection};
-use tradewind_routing::matching::shadowing::Shadowing;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 use tradewind_rules::wire::version::RuleVersion;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_matching::pools::Pools;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::pool::{PoolEntry, UsedPools};
 use tradewind_model::rule::{Action, Rule};
-use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::explanation::TargetEntry;
 use tradewind_rules::wire::pools::{PoolTarget, pool_targets};
 use tradewind_rules::wire::version::RuleVersion;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tradewind_matching::table::{Route, Table};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::rollout::Rollout;
-use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::{
     EXPECTED_VERSION, decode_rule_data, rule_data_to_json, rule_to_yaml,
 };

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use http::header::HeaderMap;
 use http::{Method, StatusCode};
 use http_body::Body;
-use tradewind_routing::cache::terms::Terms;
-use tradewind_routing::cache::unstored::Unstored;
-use tradewind_routing::cache::{freshness, stored_head};
 
 use super::{Fetch, FetchResponse, ResponseOrigin};
 use crate::cache::deliver::ResponseContent;
 use crate::cache::fetches::{Announcement, SharedHead};
+use crate::cache::policy::terms::Terms;
+use crate::cache::policy::unstored::Unstored;
+use crate::cache::policy::{freshness, stored_head};
 use crate::cache::receiver::{self, BodyReceiver};
 use crate::cache::request::KeyedRequest;
 use crate::cache::shared_body::SharedBody;

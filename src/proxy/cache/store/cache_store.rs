@@ -12,14 +12,6 @@ use http::HeaderMap;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::Purge;
-use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::freshness::{self, Freshness};
-use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::stamps::{Stamp, Subject, Verdict};
-use tradewind_routing::cache::tags::Tags;
-use tradewind_routing::cache::terms::{CacheRequest, Terms};
-use tradewind_routing::cache::unstored::Unstored;
-use tradewind_routing::cache::vary::Variant;
 use tradewind_rules::filters::Coding;
 
 use super::contents::{CacheContents, IndexedEntry};
@@ -30,6 +22,15 @@ use super::memory::{Evict, MemoryCharge};
 use super::purging::Purging;
 use super::tickets::FetchTicket;
 use super::urls::Urls;
+use crate::cache::policy::credentials::Credentials;
+use crate::cache::policy::freshness;
+use crate::cache::policy::freshness::Freshness;
+use crate::cache::policy::resource::Resource;
+use crate::cache::policy::stamps::{Stamp, Subject, Verdict};
+use crate::cache::policy::tags::Tags;
+use crate::cache::policy::terms::{CacheRequest, Terms};
+use crate::cache::policy::unstored::Unstored;
+use crate::cache::policy::vary::Variant;
 
 /// The largest body that is stored, in bytes.
 const MAX_BODY: usize = 8 << 20;

@@ -12,15 +12,15 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::pool::PoolName;
-use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::stamps::{Stamp, Subject, Verdict};
-use tradewind_routing::cache::terms::Terms;
 use tradewind_rules::filters::Coding;
 
 use super::key::CacheKey;
 use super::memory::{MemoryCharge, body_size};
 use super::tickets::FetchTicket;
 use super::urls::UrlVersion;
+use crate::cache::policy::resource::Resource;
+use crate::cache::policy::stamps::{Stamp, Subject, Verdict};
+use crate::cache::policy::terms::Terms;
 
 /// The fixed memory of an entry, in bytes: its own structures, and its rows in the index, the
 /// eviction policy and the table of URLs.

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use quick_cache::sync::Cache;
 use tradewind_model::moment::Moment;
-use tradewind_routing::cache::credentials::{Audience, Credentials};
-use tradewind_routing::cache::unstored::Unstored;
 
 use super::key::CacheKey;
+use crate::cache::policy::credentials::{Audience, Credentials};
+use crate::cache::policy::unstored::Unstored;
 
 /// How long requests for a key stop sharing fetches after an unstorable response.
 const MARK_LIFETIME: Duration = Duration::from_secs(120);

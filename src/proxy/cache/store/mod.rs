@@ -1,6 +1,6 @@
 //! The in-memory store of the response cache, which all traffic threads share.
 //!
-//! Begin with `cache_store`. What may be stored, and for how long, is decided in `routing/cache/`.
+//! Begin with `cache_store`. What may be stored, and for how long, is decided in `proxy/cache/policy/`.
 
 mod cache_store;
 mod purging;

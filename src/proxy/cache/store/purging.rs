@@ -10,10 +10,10 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::Purge;
-use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 
 use super::entry::CacheEntry;
 use super::tickets::{RunningFetch, RunningFetches};
+use crate::cache::policy::stamps::{Stamp, Stamps, Subject, Verdict};
 
 /// The largest size of the purge table. It holds about 100,000 purges, which one issuer can send in
 /// five seconds.

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::stamps::Stamp;
-
 use super::urls::UrlVersion;
+use crate::cache::policy::resource::Resource;
+use crate::cache::policy::stamps::Stamp;
 use crate::sharded::Sharded;
 
 /// The state of purges and writes at the start of a fetch or revalidation. It shows later whether

@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::{Response, StatusCode};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
-use tradewind_routing::plan::{Blame, FailureCause, RequestDelivery, SendFailure};
+use tradewind_balancer::plan::{Blame, FailureCause, RequestDelivery, SendFailure};
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;

@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tradewind_model::reports::outcome_counts::TargetError;
-use tradewind_routing::balance::FailoverCost;
-use tradewind_routing::evidence::{ComparisonResult, WaitDecision};
-use tradewind_routing::path_health::ForwardingPath;
-use tradewind_routing::plan::{
+use tradewind_balancer::FailoverCost;
+use tradewind_balancer::evidence::{ComparisonResult, WaitDecision};
+use tradewind_balancer::path_health::ForwardingPath;
+use tradewind_balancer::plan::{
     Binding, Blame, Environment, FailureCause, Plan, PlanScope, SendFailure,
 };
+use tradewind_model::reports::outcome_counts::TargetError;
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::grpc;

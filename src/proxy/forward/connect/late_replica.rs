@@ -9,8 +9,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use tradewind_balancer::plan::Environment;
 use tradewind_model::rule::Scheme;
-use tradewind_routing::plan::Environment;
 
 use super::late_connection::may_outwait;
 use crate::compare::{TestQuestion, Tester};

@@ -1,13 +1,13 @@
 //! Sends unsent requests past an overloaded target, even to a standby, and collects the evidence of
-//! the overload (`routing/evidence/overload.rs`).
+//! the overload (`balancer/evidence/overload.rs`).
 //!
 //! Each request still tries its own target first, so that target keeps as much traffic as it accepts.
 
 use tokio::time::{Instant, sleep, sleep_until};
+use tradewind_balancer::TargetCell;
+use tradewind_balancer::evidence::MAX_CONNECT_WAIT;
+use tradewind_balancer::plan::{Environment, Plan, PlanScope};
 use tradewind_model::moment::Moment;
-use tradewind_routing::balance::TargetCell;
-use tradewind_routing::evidence::MAX_CONNECT_WAIT;
-use tradewind_routing::plan::{Environment, Plan, PlanScope};
 
 use super::late_connection::WaitEnd;
 use crate::compare::{TestQuestion, Tester};

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::{Instant, timeout};
+use tradewind_balancer::hedge::{Advance, Hedging};
+use tradewind_balancer::plan::{Plan, PlanScope};
+use tradewind_balancer::remaining_work;
 use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_routing::balance::hedge::{Advance, Hedging};
-use tradewind_routing::balance::remaining_work;
-use tradewind_routing::plan::{Plan, PlanScope};
 
 use crate::exchange::recorder::RequestRecorder;
 use crate::exchange::{Exchange, outcome};

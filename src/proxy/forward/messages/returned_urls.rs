@@ -13,8 +13,8 @@ use http::header::{
 };
 use http::{Method, StatusCode, request};
 use percent_encoding::{CONTROLS, percent_encode};
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::rule::{PathRewrite, Rewrite, Scheme, TargetAddress};
-use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::kinds::rewrite::changes_host;
 
 use crate::exchange::{Exchange, url};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tradewind_balancer::path_health::{ForwardingPath, PathFailure};
+use tradewind_balancer::plan::{Blame, FailureCause, RequestDelivery, SendFailure};
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
-use tradewind_routing::path_health::{ForwardingPath, PathFailure};
-use tradewind_routing::plan::{Blame, FailureCause, RequestDelivery, SendFailure};
 
 use crate::exchange::Exchange;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use tradewind_routing::balance::sticky::ReplicaTag;
-use tradewind_routing::path_health::ForwardingPath;
-use tradewind_routing::plan::{FailureCause, Plan, RequestDelivery};
+use tradewind_balancer::path_health::ForwardingPath;
+use tradewind_balancer::plan::{FailureCause, Plan, RequestDelivery};
+use tradewind_balancer::sticky::ReplicaTag;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};

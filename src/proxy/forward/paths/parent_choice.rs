@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use tradewind_balancer::parents::{NoParent, Placement, RegionChoice};
+use tradewind_balancer::path_health::AffectedRequests;
 use tradewind_model::hash;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::cache::ParentChoice;
-use tradewind_routing::cache::parents::{NoParent, Placement, RegionChoice};
-use tradewind_routing::path_health::AffectedRequests;
 
 use crate::routes::active::ActiveRoute;
 use crate::routes::route_targets::RouteTargets;

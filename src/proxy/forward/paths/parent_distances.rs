@@ -13,8 +13,8 @@ use http::header::HOST;
 use http::{HeaderMap, Request};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout;
+use tradewind_balancer::parents::Legs;
 use tradewind_model::ids::RuleId;
-use tradewind_routing::cache::parents::Legs;
 
 use crate::exchange::worker::Worker;
 use crate::forward::paths::parent_choice::path_over;

@@ -9,12 +9,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use tradewind_balancer::FailoverCost;
+use tradewind_balancer::evidence::ComparisonResult;
+use tradewind_balancer::path_health::{AffectedRequests, ForwardingPath, PathFailure};
+use tradewind_balancer::plan::{Blame, FailureCause, SendFailure};
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::balance::FailoverCost;
-use tradewind_routing::evidence::ComparisonResult;
-use tradewind_routing::path_health::{AffectedRequests, ForwardingPath, PathFailure};
-use tradewind_routing::plan::{Blame, FailureCause, SendFailure};
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;

@@ -4,13 +4,13 @@
 use std::ops::Range;
 
 use rand::RngExt;
-use tradewind_model::reports::latency::Availability;
-use tradewind_model::rule::Balance;
-use tradewind_routing::balance::levels::Level;
-use tradewind_routing::path_health::{AffectedRequests, ForwardingPath};
-use tradewind_routing::plan::{
+use tradewind_balancer::levels::Level;
+use tradewind_balancer::path_health::{AffectedRequests, ForwardingPath};
+use tradewind_balancer::plan::{
     Binding, Environment, PlanScope, PlanVerdict, RelayCandidate, TargetReach,
 };
+use tradewind_model::reports::latency::Availability;
+use tradewind_model::rule::Balance;
 
 use crate::forward::paths::by_parent;
 use crate::forward::sender::Sender;

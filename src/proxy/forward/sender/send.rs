@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use http::Response;
 use tokio::time::Instant;
-use tradewind_routing::path_health::ForwardingPath;
-use tradewind_routing::plan::{
+use tradewind_balancer::path_health::ForwardingPath;
+use tradewind_balancer::plan::{
     ConnectionReuse, FailureCause, NextSend, Plan, PlanScope, Purpose, RequestDelivery, SendFailure,
 };
 

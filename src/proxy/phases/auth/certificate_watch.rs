@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use http::request;
 use rustls::pki_types::UnixTime;
-use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_matching::matcher::MatchInput;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod, CertificateAuth, FilterInput};
 
 use super::certificate;

@@ -2,10 +2,10 @@
 
 use http::header::{CACHE_CONTROL, HeaderMap, HeaderValue, VARY};
 use http::{Response, StatusCode};
-use tradewind_routing::cache::terms;
 use tradewind_rules::filters::header_spelling::is_read_as;
 
 use super::identity::Identity;
+use crate::cache::policy::terms;
 use crate::transport::fields::headers;
 
 /// Headers that take precedence over `Cache-Control` in a CDN (RFC 9213) or in nginx.

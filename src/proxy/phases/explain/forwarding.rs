@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::StatusCode;
 use http::header::{TRANSFER_ENCODING, UPGRADE};
+use tradewind_balancer::hedge::{Hedging, MIN_RESPONSES};
 use tradewind_model::moment::Moment;
 use tradewind_model::readiness::NotReady;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Balance, Respond};
 use tradewind_model::text::plural::plural;
-use tradewind_routing::balance::hedge::{Hedging, MIN_RESPONSES};
 use tradewind_rules::filters::kinds::rewrite::changes_host;
 use tradewind_rules::schema::quantity::show_size;
 

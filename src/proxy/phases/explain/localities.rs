@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_balancer::explain::ExplainedLocality;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::sets::SetName;
 use tradewind_model::text::plural::plural;
-use tradewind_routing::balance::explain::ExplainedLocality;
 use tradewind_rules::wire::explanation::PlaceEntry;
 
 use super::targets::explanation;
@@ -100,7 +100,7 @@ fn text(locality: &ExplainedLocality) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_routing::balance::Cost;
+    use tradewind_balancer::Cost;
 
     use super::*;
 

@@ -1,9 +1,9 @@
 //! Explains which parent would receive a cache miss, or why the miss would go directly to the
 //! target.
 
+use tradewind_balancer::parents::NoParent;
 use tradewind_model::hash;
 use tradewind_model::rule::cache::ParentChoice;
-use tradewind_routing::cache::parents::NoParent;
 
 use super::routed::ExplainingNode;
 use crate::cache::store::CacheKey;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Request, request, uri};
-use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_matching::matcher::MatchInput;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod, TemplateHeaders};
 
 use crate::exchange::template_headers::HeaderSources;

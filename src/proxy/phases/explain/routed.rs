@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use http::request;
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::protection::evidence;
+use tradewind_matching::protection::evidence::MatchEvidence;
 use tradewind_model::rule::Filter;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::store::Certificates;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::evidence;
-use tradewind_routing::matching::protection::evidence::MatchEvidence;
 use tradewind_rules::filters;
 use tradewind_rules::filters::{
     ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text,

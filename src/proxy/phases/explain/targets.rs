@@ -5,6 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_balancer::explain::{BalanceExplanation, Explained, explain};
+use tradewind_balancer::levels::{LeftOut, Level};
+use tradewind_balancer::penalty_reason::PenaltyReason;
+use tradewind_balancer::pick::{Candidate, Criteria};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{AddressLatency, Availability};
@@ -12,10 +16,6 @@ use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::sets::SetName;
 use tradewind_model::rule::{Balance, TargetAddress};
-use tradewind_routing::balance::explain::{BalanceExplanation, Explained, explain};
-use tradewind_routing::balance::levels::{LeftOut, Level};
-use tradewind_routing::balance::penalty_reason::PenaltyReason;
-use tradewind_routing::balance::pick::{Candidate, Criteria};
 
 use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
 use crate::routes::capacity::Occupancy;

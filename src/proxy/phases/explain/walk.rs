@@ -6,15 +6,15 @@
 use std::sync::Arc;
 
 use http::{Request, StatusCode, request};
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::protection::evidence;
+use tradewind_matching::protection::evidence::MatchEvidence;
+use tradewind_matching::rejected::{is_for_host, rejected};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::acme;
 use tradewind_model::rule::Alternative;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::tls::store::Certificates;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::evidence;
-use tradewind_routing::matching::protection::evidence::MatchEvidence;
-use tradewind_routing::matching::rejected::{is_for_host, rejected};
 use tradewind_rules::filters::condition_text;
 use tradewind_rules::wire::explanation::StepResult;
 

@@ -12,7 +12,8 @@ use tradewind_model::limits::NODE_BUCKETS;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
-use tradewind_routing::rate_limit::Bucket;
+
+use crate::phases::rate_limit::gcra::Bucket;
 
 #[derive(Debug)]
 pub(super) struct Buckets(Box<[Mutex<BucketShard>]>);

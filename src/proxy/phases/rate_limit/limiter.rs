@@ -15,11 +15,11 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::traffic::RefusedClient;
 use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, Usage};
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::rate_limit::{Bucket, may_defer_report};
 use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
 
 use super::buckets::{BucketShard, Buckets, LockedBuckets};
 use super::refusals::LimitRefusals;
+use crate::phases::rate_limit::gcra::{Bucket, may_defer_report};
 
 #[derive(Debug, Default)]
 pub struct RateLimiter {

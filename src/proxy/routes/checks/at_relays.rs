@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::Duration;
 
+use tradewind_balancer::path_health::{AffectedRequests, ForwardingPath, PathFailure};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Thresholds;
-use tradewind_routing::path_health::{AffectedRequests, ForwardingPath, PathFailure};
 
 use super::TargetCheck;
 use crate::upstream::path_changes::PathToTarget;

@@ -6,10 +6,10 @@
 use std::sync::{Arc, Weak};
 
 use tokio::sync::Notify;
+use tradewind_balancer::role::history::CheckResult::{Pass, Silent, Unknown};
+use tradewind_balancer::role::history::{Observation, ResultHistory, RoleProbe, RoleReport};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::role::history::CheckResult::{Pass, Silent, Unknown};
-use tradewind_routing::role::history::{Observation, ResultHistory, RoleProbe, RoleReport};
 
 use super::TargetCheck;
 use super::at_relays::VERDICT_TTL;

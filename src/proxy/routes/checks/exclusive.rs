@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
+use tradewind_balancer::role::history::CheckResult;
+use tradewind_balancer::role::{Election, InUse};
 use tradewind_model::hash;
 use tradewind_model::lock::Locked;
-use tradewind_routing::role::history::CheckResult;
-use tradewind_routing::role::{Election, InUse};
 
 use super::HostCheck;
 

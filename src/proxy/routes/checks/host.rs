@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::readiness::Usability;
 
 use super::{CheckDowntime, ProbeResults, TargetCheck};
+use crate::routes::checks::hysteresis::Usability;
 use crate::routes::probe_failure::ProbeFailure;
 
 /// The state of a health check for one of its hosts.

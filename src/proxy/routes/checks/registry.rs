@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
+use tradewind_balancer::TargetCell;
 use tradewind_model::hash;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
@@ -23,7 +24,6 @@ use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{
     ActiveHealth, CheckOptions, Filter, HostPattern, NAME_OF_HOST, Probe, Rule, Thresholds,
 };
-use tradewind_routing::balance::TargetCell;
 
 use super::{HostCheck, PendingChecks, ProbeResults, RoleClaims, TargetCheck};
 use crate::upstream::endpoint::{Endpoint, TargetKey};

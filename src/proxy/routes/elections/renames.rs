@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tradewind_routing::role::Election;
+use tradewind_balancer::role::Election;
 
 use crate::routes::checks::exclusive::{Server, ServerName};
 

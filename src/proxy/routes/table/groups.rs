@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 
+use tradewind_balancer::RuleGroup;
 use tradewind_model::rule::{Balance, Rule, sets};
-use tradewind_routing::balance::RuleGroup;
 
 use crate::routes::active::TargetList;
 

@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use tradewind_matching::pools::PoolUsers;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::rule::{Balance, Rule, TargetAddress};
-use tradewind_routing::pools::PoolUsers;
 
 use super::RoutesState;
 use crate::routes::active::{ActiveRoute, KnownTarget, ResolvedName};

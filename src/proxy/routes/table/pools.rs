@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tradewind_balancer::distance_hints::expect_distances;
+use tradewind_matching::pools::{PoolUsers, Pools};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::rule::pool::Pool;
 use tradewind_model::rule::{Action, Rule};
-use tradewind_routing::balance::distance_hints::expect_distances;
-use tradewind_routing::pools::{PoolUsers, Pools};
 
 use super::shared_lists::SharedLists;
 use super::{RouteChange, RoutesState};

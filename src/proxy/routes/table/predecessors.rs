@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use tradewind_balancer::levels::Level;
+use tradewind_balancer::pick::LastResortScope;
 use tradewind_model::rule::{Target, TargetAddress};
-use tradewind_routing::balance::levels::Level;
-use tradewind_routing::balance::pick::LastResortScope;
 
 use crate::routes::active::{ActiveRoute, Unchecked};
 use crate::routes::route_targets::RouteTargets;

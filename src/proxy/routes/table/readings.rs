@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use tokio::sync::Notify;
+use tradewind_balancer::penalty_reason::PenaltyReason;
+use tradewind_balancer::pick::Candidate;
+use tradewind_balancer::prior::Prior;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{AddressLatency, Availability, LatencyInfoRow};
 use tradewind_model::rule::{Balance, TargetAddress};
-use tradewind_routing::balance::penalty_reason::PenaltyReason;
-use tradewind_routing::balance::pick::Candidate;
-use tradewind_routing::balance::prior::Prior;
 
 use super::RoutesState;
 use crate::routes::active::{ActiveRoute, ActiveRule, KnownTarget, Upstream};

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use tradewind_balancer::hash::quick;
+use tradewind_balancer::levels::Level;
+use tradewind_balancer::{TargetCell, levels};
 use tradewind_model::hash;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Rule, Target, sets};
-use tradewind_routing::balance::hash::quick;
-use tradewind_routing::balance::levels::Level;
-use tradewind_routing::balance::{TargetCell, levels};
 
 use super::RoutesState;
 use super::predecessors::PreviousTargets;

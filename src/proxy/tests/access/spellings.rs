@@ -8,10 +8,10 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_matching::condition::Conditions;
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_routing::matching::condition::Conditions;
-use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::seeds;
 

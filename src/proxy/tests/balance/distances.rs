@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tradewind_balancer::RuleGroup;
+use tradewind_balancer::prior::Prior;
 use tradewind_model::ids::RuleId;
-use tradewind_routing::balance::RuleGroup;
-use tradewind_routing::balance::prior::Prior;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::routes::active::{KnownTarget, Upstreams};

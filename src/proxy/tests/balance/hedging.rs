@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tradewind_routing::balance::hedge::MIN_RESPONSES;
+use tradewind_balancer::hedge::MIN_RESPONSES;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::tests::downstream::http2::{ask, connect, get, whole};

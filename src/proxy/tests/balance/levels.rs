@@ -6,19 +6,19 @@ use proptest::prelude::*;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_balancer::explain::explain;
+use tradewind_balancer::levels::{LeftOut, Level, Levels, keeps_client};
+use tradewind_balancer::pick::{
+    Candidate, ChosenSet, Criteria, Picked, Steering, choose_set, pick,
+};
+use tradewind_balancer::samples::{FAILURE, SUCCESS, ms};
+use tradewind_balancer::{Selector, TargetCell, levels};
 use tradewind_model::hash::identity;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::Availability;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::rule::sets::{SetNumber, number};
 use tradewind_model::rule::{Balance, Outlier, Rule};
-use tradewind_routing::balance::explain::explain;
-use tradewind_routing::balance::levels::{LeftOut, Level, Levels, keeps_client};
-use tradewind_routing::balance::pick::{
-    Candidate, ChosenSet, Criteria, Picked, Steering, choose_set, pick,
-};
-use tradewind_routing::balance::{Selector, TargetCell, levels};
-use tradewind_routing::samples::{FAILURE, SUCCESS, ms};
 use tradewind_rules::wire::document::rule_data_from_json;
 
 const POLICIES: [&str; 5] = ["latency", "least_requests", "round_robin", "first", "hash"];

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use serde_json::json;
+use tradewind_balancer::samples::{SUCCESS, ms};
+use tradewind_balancer::sticky::{CookieKey, CookieValues, Visit};
 use tradewind_model::ids::ClusterId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::balance::{SameSite, Sticky};
 use tradewind_model::rule::{Scheme, TargetAddress};
-use tradewind_routing::balance::sticky::{CookieKey, CookieValues, Visit};
-use tradewind_routing::samples::{SUCCESS, ms};
 
 use super::levels::Node;
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::sync::watch;
+use tradewind_balancer::role::InUse;
+use tradewind_balancer::role::history::{CheckResult, RoleReport};
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Network;
 use tradewind_model::rule::{ActiveHealth, Balance, Exclusivity, Probe, Rule};
-use tradewind_routing::role::InUse;
-use tradewind_routing::role::history::{CheckResult, RoleReport};
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::requests::{address, first, knowing, node, only_from_sin, post, relay};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
+use tradewind_balancer::TargetCell;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Scheme;
-use tradewind_routing::balance::TargetCell;
-use tradewind_routing::readiness::Usability;
 
+use crate::routes::checks::hysteresis::Usability;
 use crate::routes::checks::{Checks, HostCheck};
 use crate::tests::balance::replicas::rule;
 use crate::upstream::endpoint::Endpoint;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
+use tradewind_balancer::prior::Prior;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{HostPattern, RetryOn};
-use tradewind_routing::balance::prior::Prior;
 
 use crate::tests::test_proxy::{
     Origin, TestProxy, closed_port, eventually, field, forward, ok, read_until, silent, status,
@@ -145,7 +145,7 @@ fn imported_latencies_are_averaged_per_rule() {
     let routes = proxy.state.published().load_full();
     let typical = |id: &str| {
         let route = routes.route(&RuleId::parse(id).unwrap()).unwrap();
-        tradewind_routing::samples::median_ms(&route.payload.stats.selector)
+        tradewind_balancer::samples::median_ms(&route.payload.stats.selector)
     };
     assert!((typical("one") - 420.0).abs() < 1e-6, "{}", typical("one"));
     assert!((typical("two") - 30.0).abs() < 1e-6, "{}", typical("two"));

@@ -9,9 +9,9 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
+use tradewind_balancer::prior::Prior;
 use tradewind_model::network::Network;
 use tradewind_model::rule::Scheme;
-use tradewind_routing::balance::prior::Prior;
 
 use crate::routes::prober::visit;
 use crate::tests::test_proxy::{TEST_TIMEOUT, TestProxy, block_on, closed_port, forward, status};

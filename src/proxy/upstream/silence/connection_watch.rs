@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Waker};
 
 use tokio::time::Instant;
-use tradewind_routing::evidence::{ComparisonResult, ConnectionSilence};
+use tradewind_balancer::evidence::{ComparisonResult, ConnectionSilence};
 
 use crate::upstream::stream::TargetStream;
 

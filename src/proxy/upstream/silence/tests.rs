@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
-use tradewind_routing::evidence::ComparisonResult;
+use tradewind_balancer::evidence::ComparisonResult;
 
 use super::*;
 use crate::tests::link::drop_packets;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::sleep;
+use tradewind_balancer::evidence::{ComparisonResult, ConnectionSilence, Signs};
 use tradewind_platform::net::tcp::{self, Unacknowledged};
-use tradewind_routing::evidence::{ComparisonResult, ConnectionSilence, Signs};
 
 use super::connection_watch::{ConnectionWatch, WaysKey};
 use crate::transport::cuts::{self, Cut};

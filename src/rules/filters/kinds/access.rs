@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use http::StatusCode;
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
+use tradewind_matching::protection::evidence;
+use tradewind_matching::protection::evidence::MatchEvidence;
 use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter, FilterSettings, same};
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::protection::conditions::{ProtectingConditions, RegexMode, Sense};
-use tradewind_routing::matching::protection::evidence;
-use tradewind_routing::matching::protection::evidence::MatchEvidence;
 
 use crate::filters::active::{Activation, AnswerRequest, FilterAnswer};
-use crate::filters::condition_text;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
+    condition_text,
 };
 use crate::schema::conditions;
 use crate::schema::problems::{Findings, InvalidValue, ProblemCode};

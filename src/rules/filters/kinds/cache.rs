@@ -1,6 +1,6 @@
 //! `cache`: reads the settings of the response cache.
 //!
-//! The cache's decisions are in `routing/cache/`, and its store and request path in `proxy/cache/`.
+//! The cache's decisions are in `proxy/cache/policy/`, and its store and request path in `proxy/cache/`.
 
 use std::sync::Arc;
 use std::time::Duration;

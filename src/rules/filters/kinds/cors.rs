@@ -18,10 +18,10 @@ use http::header::{
     ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderMap, HeaderValue, ORIGIN,
 };
 use http::{Method, Response, StatusCode};
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::preflight::Preflight;
 use tradewind_model::limits::CONDITIONS;
 use tradewind_model::rule::{Filter, FilterSettings, same};
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::preflight::Preflight;
 
 use crate::filters::active::{Activation, AnswerRequest, CrossOrigin, FilterAnswer};
 use crate::filters::header_removal::remove_matching;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use tradewind_matching::matcher::MatchInput;
 use tradewind_model::rule::{Filter, PathRewrite, Redirect};
-use tradewind_routing::matching::matcher::MatchInput;
 
 use super::rewrite::check_url_conflicts;
 use super::url_templates;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use http::Uri;
+use tradewind_matching::path_prefix;
 use tradewind_model::rule::{Filter, PathRewrite, Rewrite};
-use tradewind_routing::matching::path_prefix;
 
 use super::url_templates;
 use crate::filters::active::Activation;

@@ -2,10 +2,10 @@
 //!
 //! The route table decides precedence. Invariant: the result has at least one alternative.
 
+use tradewind_matching::captures;
 use tradewind_model::limits::{ALTERNATIVES_PER_RULE, HOSTS_PER_RULE};
 use tradewind_model::rule::ports::{DEFAULT_PORT, PORT_NAME_FORM, PORTS_PER_RULE, is_port_name};
 use tradewind_model::rule::{Alternative, HostPattern};
-use tradewind_routing::matching::captures;
 
 use crate::filters::RuleMatch;
 use crate::schema::problems::{Findings, InvalidValue, quoted};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
+use tradewind_balancer::pick::{Candidate, Criteria, Picked, Steering, unmeasured};
+use tradewind_balancer::prior::{PeerReport, triangulate};
+use tradewind_balancer::{RuleGroup, Selector, Shortlist, TargetCell};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
-use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering, unmeasured};
-use tradewind_routing::balance::prior::{PeerReport, triangulate};
-use tradewind_routing::balance::{RuleGroup, Selector, Shortlist, TargetCell};
 
 use super::situations::{Machine, Situation};
 

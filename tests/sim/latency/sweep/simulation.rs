@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tradewind_balancer::Attempt;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::rule::Outlier;
-use tradewind_routing::balance::Attempt;
 
 use super::node::Node;
 use super::situations::{MEAN_MS, ROUND_TRIPS_MS, Situation};

@@ -4,14 +4,14 @@
 use std::cell::OnceCell;
 
 use bytes::Bytes;
+use tradewind_matching::expression::HostExpressions;
+use tradewind_matching::protection::path_set::PathSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{HostPattern, NodeSelector, PathMatch};
 use tradewind_proto::v1 as proto;
-use tradewind_routing::matching::expression::HostExpressions;
-use tradewind_routing::matching::protection::path_set::PathSet;
 use tradewind_rules::wire::header_use::HeaderUse;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::version::RuleVersion;

@@ -6,10 +6,10 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
+use tradewind_matching::protection::path_set::PathSet;
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_replication::protection::host_index::{HostIndex, specificity};
-use tradewind_routing::matching::protection::path_set::PathSet;
 
 use super::facts::{ProtectingFilter, Purpose, Requests, Role, SafetyFacts};
 use super::hazard::{Hazard, HazardKind};

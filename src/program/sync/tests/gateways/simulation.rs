@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::Cluster;
 use tradewind_import::kubernetes::api::object::{AnyObject, Key};
+use tradewind_matching::matcher::MatchInput;
+use tradewind_matching::table::{Route, Table};
 use tradewind_model::moment::WallTime;
-use tradewind_routing::matching::matcher::MatchInput;
-use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use crate::sync::inherited::published;

@@ -11,13 +11,13 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::rule::{Scheme, TargetAddress};
-use tradewind_routing::cache::credentials::Credentials;
-use tradewind_routing::cache::freshness::Timing;
-use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::terms::{CacheRequest, Terms};
-use tradewind_routing::cache::unstored::Unstored;
 
 use super::{CacheEntry, CacheKey, CacheLookup, CacheStore, FetchTicket, FoundEntry, NewEntry};
+use crate::cache::policy::credentials::Credentials;
+use crate::cache::policy::freshness::Timing;
+use crate::cache::policy::resource::Resource;
+use crate::cache::policy::terms::{CacheRequest, Terms};
+use crate::cache::policy::unstored::Unstored;
 
 const HOST: &str = "shop.example";
 

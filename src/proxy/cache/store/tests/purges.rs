@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::rule::HostPattern;
-use tradewind_routing::cache::tags::Tags;
 
 use super::*;
+use crate::cache::policy::tags::Tags;
 use crate::cache::store::purging::{MAX_RETAINED_BYTES, MAX_TABLE_BYTES};
 
 fn tag(name: &str) -> Purge {
