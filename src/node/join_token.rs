@@ -6,15 +6,15 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tradewind_identity::grant::{Grant, PREFIX};
+use tradewind_identity::group_token::JoinToken;
+use tradewind_identity::name::Identity;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::protocol::group::GroupMembership;
-use tradewind_platform::identity::grant::{Grant, PREFIX};
-use tradewind_platform::identity::group_token::JoinToken;
-use tradewind_platform::identity::name::Identity;
 use tradewind_platform::storage::text_file;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 /// The most bytes read from a token file, which is several times the longest token.
 const MAX_FILE_BYTES: u64 = 64 << 10;

@@ -15,13 +15,13 @@ use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tradewind_control::port::own_address::OwnAddress;
+use tradewind_identity::name::Identity;
+use tradewind_identity::tls::{ClusterCredentials, ControlTls};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::ledger::trust::keys_since;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::group::GroupMembership;
-use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::tls::{ClusterCredentials, ControlTls};
 use tradewind_platform::storage::deferred;
 
 use super::disk::MEMBERSHIP;

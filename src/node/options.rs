@@ -17,13 +17,13 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::ports::NamedPort;
-use tradewind_platform::telemetry::access_log::AccessLog;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::transport::node_identity::NodeIdentity;
 use tradewind_proxy::upstream::dial::Distance;
 use tradewind_proxy::upstream::resolve::LocalTargets;
 use tradewind_replication::config::Pace;
+use tradewind_telemetry::access_log::AccessLog;
+use tradewind_telemetry::clock::Clock;
 
 use super::disk;
 use super::error::NodeError;

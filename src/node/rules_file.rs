@@ -21,7 +21,6 @@ use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::WallTime;
 use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_replication::effects::{Input, WriteRefused};
 use tradewind_replication::protection::order::order_overrides;
@@ -30,6 +29,7 @@ use tradewind_rules::wire::document::read_file;
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::quoted_secrets::without_secrets;
 use tradewind_rules::wire::version::RuleVersion;
+use tradewind_telemetry::clock::Clock;
 
 use super::blocking::run_blocking;
 use super::file_edits::FileEdits;

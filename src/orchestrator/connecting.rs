@@ -7,10 +7,10 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tradewind_identity::stream;
+use tradewind_identity::tls::ControlTls;
 use tradewind_model::network::without_brackets;
 use tradewind_platform::http_client::stream::IoStream;
-use tradewind_platform::identity::stream;
-use tradewind_platform::identity::tls::ControlTls;
 
 /// The result that tonic expects from a connector.
 pub(crate) type Connected = io::Result<TokioIo<Box<dyn IoStream>>>;

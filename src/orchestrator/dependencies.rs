@@ -16,7 +16,7 @@ use tradewind_model::moment::Moment;
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::Finding;
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::etcd::address::EtcdOptions;
 

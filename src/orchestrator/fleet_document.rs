@@ -26,7 +26,7 @@ use tradewind_monitor::problems::groups::groups;
 use tradewind_monitor::problems::relay_regions::relay_address;
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_monitor::traffic::overview::{Overview, Rules};
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::fleet::document_cache::DocumentReader;
 use super::inventory;

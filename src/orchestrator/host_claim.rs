@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tradewind_control::port::host_permissions::{RuleChange, refuse_changes, refuse_hosts};
+use tradewind_identity::name::Identity;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::protocol::follow::{Settled, SettledOutcome};
 use tradewind_model::rule::HostPattern;
-use tradewind_platform::identity::name::Identity;
 use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 

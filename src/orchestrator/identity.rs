@@ -10,6 +10,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::token::{ClusterState, PortAuthenticator};
+use tradewind_identity::authority::{ClusterCa, SKEW, Voucher, is_cluster_ca};
+use tradewind_identity::grant::Grant;
+use tradewind_identity::name::{Identity, Role, revocation};
+use tradewind_identity::tls::ControlTls;
 use tradewind_model::ids::{ClusterId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::key::{PrivateKey, PublicKey};
@@ -19,12 +23,8 @@ use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::network::without_brackets;
 use tradewind_monitor::fleet::followers::Followers;
 use tradewind_monitor::problems::groups::groups_with_token_of;
-use tradewind_platform::identity::authority::{ClusterCa, SKEW, Voucher, is_cluster_ca};
-use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::name::{Identity, Role, revocation};
-use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::storage::deferred;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::store::key_file::ClusterKeys;
 use super::view::PublishedView;
@@ -107,7 +107,7 @@ fn issue_own_credentials(
     cluster: ClusterId,
     advertised: &str,
     issued: WallTime,
-) -> io::Result<tradewind_platform::identity::tls::ClusterCredentials> {
+) -> io::Result<tradewind_identity::tls::ClusterCredentials> {
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
     let identity = identity(cluster, Role::Orchestrator, "orchestrator", issued);
     let host = without_brackets(host);

@@ -1,12 +1,12 @@
 //! Operations that an orchestrator offers to other parts of its own process, without credentials.
 
 use rustls::pki_types::CertificateDer;
+use tradewind_identity::authority::NODE_HOST;
+use tradewind_identity::name::{Identity, Role};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::key::PublicKey;
-use tradewind_platform::identity::authority::NODE_HOST;
-use tradewind_platform::identity::name::{Identity, Role};
 use tradewind_replication::commits::write::Write;
 
 use super::certificates::names;

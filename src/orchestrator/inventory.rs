@@ -13,7 +13,7 @@ use tradewind_monitor::problems::relay_states::{RelayCondition, cut_off_nodes, r
 use tradewind_monitor::problems::sync_sources::SourceState;
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_monitor::traffic::overview::Rules;
-use tradewind_platform::telemetry::metric_text::samples;
+use tradewind_telemetry::metric_text::samples;
 
 use super::shared::OrchestratorContext;
 

@@ -5,9 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tradewind_model::lock::Locked;
-use tradewind_platform::telemetry::histogram::{
-    FROM_A_MILLISECOND, Histogram, SingleWriterCounter,
-};
+use tradewind_telemetry::histogram::{FROM_A_MILLISECOND, Histogram, SingleWriterCounter};
 
 /// The metrics of commits. Only the driver writes the counters.
 pub(crate) struct Metrics {

@@ -7,12 +7,12 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use tradewind_identity::authority::{Voucher, begin_renewal, finish_renewal};
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ids::Epoch;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::key::{KeyLink, PublicKey};
 use tradewind_model::limits;
-use tradewind_platform::identity::authority::{Voucher, begin_renewal, finish_renewal};
-use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_replication::commits::recovery::{AcceptedLosses, RecoverError};
 
 use super::command::RecoveryRequest;

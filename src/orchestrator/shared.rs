@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::explain::Explain;
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_telemetry::clock::Clock;
+use tradewind_telemetry::tracer::Tracer;
 
 use super::acme_settings::AcmeSettings;
 use super::acme_status::AcmeStatus;

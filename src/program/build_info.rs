@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use tradewind_orchestrator::OrchestratorOptions;
-use tradewind_platform::telemetry::logs;
+use tradewind_telemetry::logs;
 
 /// The version, followed by the commit if the build knew it: `1.2.3+3f76e102`.
 pub(crate) const RELEASE: &str = env!("TRADEWIND_RELEASE");

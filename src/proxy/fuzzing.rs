@@ -36,9 +36,9 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::rule::Scheme;
 use tradewind_platform::net::sockets::Sockets;
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_telemetry::clock::Clock;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use self::judge::{ExpectedRequest, judge, judge_http2};
 use self::wire::{Recorded, ScriptedClient, Sent, until_quiet};

@@ -11,9 +11,9 @@ use http::header::{
 };
 use http::{Method, Request, StatusCode, Version};
 use http_body::Body;
+use tradewind_identity::tls::CertifiedPeer;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::network::without_brackets;
-use tradewind_platform::identity::tls::CertifiedPeer;
 
 use super::caller::{Caller, Right, matches_pattern, required};
 use super::connections::ConnectionDetails;

@@ -6,10 +6,10 @@
 
 use bytes::Bytes;
 use http::Method;
+use tradewind_identity::name::{Identity, Role};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_platform::identity::name::{Identity, Role};
 
 use super::host_permissions::has_hosts_of;
 

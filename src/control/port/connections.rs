@@ -14,8 +14,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tradewind_identity::stream;
+use tradewind_identity::stream::ControlPortTls;
 use tradewind_model::lock::Locked;
-use tradewind_platform::identity::stream::{self, ControlPortTls};
 use tradewind_platform::net::stall::WriteTimeout;
 
 use super::tls_files::watch_certificates;

@@ -19,11 +19,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use tradewind_identity::host_expression::matches_any;
+use tradewind_identity::hosts::covers;
+use tradewind_identity::name::Identity;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
-use tradewind_platform::identity::host_expression::matches_any;
-use tradewind_platform::identity::hosts::covers;
-use tradewind_platform::identity::name::Identity;
 use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
@@ -246,11 +246,11 @@ fn scope(identity: &Identity) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_identity::hosts::UNCLAIMED;
+    use tradewind_identity::name::Role;
+    use tradewind_identity::pools::with_pools;
     use tradewind_model::ids::ClusterId;
     use tradewind_model::moment::WallTime;
-    use tradewind_platform::identity::hosts::UNCLAIMED;
-    use tradewind_platform::identity::name::Role;
-    use tradewind_platform::identity::pools::with_pools;
     use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
     use super::*;

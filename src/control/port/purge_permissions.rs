@@ -3,8 +3,8 @@
 //! The process that accepts a request checks it once. The caller's limits then travel in the purge,
 //! and each node applies them to its cached responses.
 
+use tradewind_identity::name::Role;
 use tradewind_model::protocol::purge::Purge;
-use tradewind_platform::identity::name::Role;
 
 use super::caller::Caller;
 
@@ -51,11 +51,11 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
 
 #[cfg(test)]
 mod tests {
+    use tradewind_identity::hosts::UNCLAIMED;
+    use tradewind_identity::name::Identity;
     use tradewind_model::ids::ClusterId;
     use tradewind_model::moment::WallTime;
     use tradewind_model::protocol::purge::PurgeScope;
-    use tradewind_platform::identity::hosts::UNCLAIMED;
-    use tradewind_platform::identity::name::Identity;
     use tradewind_rules::schema::text::host_pattern;
 
     use super::*;

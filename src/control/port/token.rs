@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
+use tradewind_identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
+use tradewind_identity::name::Identity;
+use tradewind_identity::tls::CertifiedPeer;
 use tradewind_model::ids::{ClusterId, RuleId};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::marks::{drain_with, retirement_of_key};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::expiry::Expiry;
-use tradewind_platform::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
-use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::tls::CertifiedPeer;
 
 use super::caller::{Caller, Right};
 use super::session::Sessions;
@@ -329,8 +329,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_identity::name::Role;
     use tradewind_model::samples;
-    use tradewind_platform::identity::name::Role;
 
     use super::*;
     use crate::port::caller::Right;

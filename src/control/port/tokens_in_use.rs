@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use tradewind_identity::grant::Grant;
+use tradewind_identity::name::Role;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::reports::expiry::{Expiry, is_ending};
-use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::name::Role;
 
 /// The tokens that should be replaced, keyed by their holder.
 #[derive(Clone, Default)]

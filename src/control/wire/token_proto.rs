@@ -1,13 +1,13 @@
 //! Encodes token records for the ledger, and converts them to the rows that operators see.
 
 use bytes::Bytes;
+use tradewind_identity::hosts::UNCLAIMED;
+use tradewind_identity::name::{Identity, Role};
+use tradewind_identity::token_record::{TokenRecord, TokenState};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::TOKEN;
-use tradewind_platform::identity::hosts::UNCLAIMED;
-use tradewind_platform::identity::name::{Identity, Role};
-use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::certificate_record::Kind;
 

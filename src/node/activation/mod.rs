@@ -24,10 +24,10 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
-use tradewind_platform::telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
 use tradewind_proxy::routes::table::RoutesState;
 use tradewind_replication::effects::{Changed, Input};
 use tradewind_rules::wire::document::has_expressions;
+use tradewind_telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
 
 pub(crate) use self::staged::StagedRuleState;
 pub(crate) use self::worker::{Activated, LocalNode};

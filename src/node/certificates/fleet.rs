@@ -16,6 +16,7 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 use tradewind_control::wire::certificate_proto::decode;
+use tradewind_identity::sealing::{KeyRing, SealingKey};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::certificate::{
@@ -23,7 +24,6 @@ use tradewind_model::ledger::certificate::{
 };
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
-use tradewind_platform::identity::sealing::{KeyRing, SealingKey};
 use tradewind_platform::tls::on_demand::Demand;
 use tradewind_platform::tls::store::{Certificate, Certificates};
 use tradewind_proxy::phases::acme::Challenges;

@@ -12,13 +12,12 @@ use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::Signer;
 use tradewind_model::protocol::report_details::BalancerSettings;
 use tradewind_model::rule::ports::NamedPort;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::listener::threads::ProxyConfig;
+use tradewind_telemetry::clock::Clock;
 
 use crate::net::announced_address::AnnouncedAddress;
 use crate::net::connect::Connector;
-use crate::options::NodeOptions;
-use crate::options::PeerAuth;
+use crate::options::{NodeOptions, PeerAuth};
 use crate::peers::client::PeerClient;
 use crate::reports::metrics::NodeMetrics;
 use crate::subscriber::writes::OrchestratorClients;

@@ -17,13 +17,13 @@ use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge::{AppliedPurges, Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::{MAX_PAGE_BATCHES, PurgeBatch, PurgeUpdate};
 use tradewind_platform::storage::journal::JournalFile;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::applied_purges::PurgeProgress;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_replication::effects::Input;
 use tradewind_replication::purges::effects::{PurgeEffect, PurgeInput, PurgeRefused};
 use tradewind_replication::purges::issuer::Receipt;
 use tradewind_replication::purges::logs::{PurgeLogs, RETAINED_BYTES};
+use tradewind_telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;
 use super::follow::Follow;

@@ -19,9 +19,9 @@ use tradewind_model::protocol::follow::Report;
 use tradewind_model::protocol::report_details::{MAX_SUMMARY_BYTES, NodeLinks};
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_model::reports::summary::TrafficSummary;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_replication::Engine;
 use tradewind_replication::effects::{Effect, Event, Input, Ticket, WriteRefused, Written};
+use tradewind_telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;
 use super::follow::Follow;

@@ -10,9 +10,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tradewind_platform::identity::authority::SKEW;
-use tradewind_platform::identity::name::Identity;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_identity::authority::SKEW;
+use tradewind_identity::name::Identity;
+use tradewind_telemetry::clock::Clock;
 
 use super::candidate::{EXPIRED, JoinCandidate};
 use super::error::JoinError;

@@ -3,8 +3,8 @@
 
 use std::sync::Mutex;
 
+use tradewind_identity::name::Identity;
 use tradewind_model::lock::Locked;
-use tradewind_platform::identity::name::Identity;
 
 use crate::join_token::{JoinTokenSource, SignedToken};
 use crate::joined::Joined;

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use rcgen::{KeyPair, PublicKeyData};
 use tokio::task::JoinSet;
+use tradewind_identity::name::Role;
+use tradewind_identity::tls::CertifiedPeer;
 use tradewind_model::ledger::key::PublicKey;
-use tradewind_platform::identity::name::Role;
-use tradewind_platform::identity::tls::CertifiedPeer;
 
 use super::current_token::CurrentToken;
 use super::progress::JoinProgress;

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot, watch};
+use tradewind_identity::grant::BadToken;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::head::Position;
-use tradewind_platform::identity::grant::BadToken;
-use tradewind_platform::telemetry::service;
+use tradewind_platform::os::service;
 use tradewind_replication::effects::{Input, Pulled};
 
 use super::current_token::CurrentToken;

@@ -16,7 +16,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::protocol::group::GroupMembership;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::orchestrators;
 use crate::join_token::{JoinTokenSource, SignedToken};

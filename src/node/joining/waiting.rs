@@ -17,9 +17,9 @@ use tradewind_control::port::access::PortAccess;
 use tradewind_control::port::connections::PortBounds;
 use tradewind_control::port::token::PortAuthenticator;
 use tradewind_control::port::{background, connections, problem};
-use tradewind_platform::identity::stream::ControlPortTls;
+use tradewind_identity::stream::ControlPortTls;
 use tradewind_platform::net::sockets::InheritedSockets;
-use tradewind_platform::telemetry::service;
+use tradewind_platform::os::service;
 
 use super::candidate::JoinCandidate;
 use super::error::JoinError;

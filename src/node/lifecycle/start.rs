@@ -19,7 +19,6 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::reports::budget::SummaryBudget;
 use tradewind_platform::net::sockets::{InheritedSockets, Sockets};
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::client_purges::PurgeQueue;
 use tradewind_proxy::listener::threads::{ProxyConfig, ProxyHandle};
 use tradewind_proxy::routes::prober::first_results;
@@ -27,6 +26,7 @@ use tradewind_proxy::routes::sites::Routes;
 use tradewind_replication::Engine;
 use tradewind_replication::config::{EngineConfig, StoredState, Topology};
 use tradewind_replication::effects::Input;
+use tradewind_telemetry::clock::Clock;
 
 use super::hot_restart::OldProcess;
 use super::ports::{ListeningSockets, takes_only_v6};

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tradewind_control::port::background;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::ticks;
 use tradewind_platform::tls::on_demand::Demand;
 use tradewind_proxy::listener::threads::ProxyConfig;
 use tradewind_proxy::routes::prober::Prober;
 use tradewind_proxy::upstream::resolve::AddressPolicy;
 use tradewind_replication::effects::Input;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use crate::auth_loading::loader::AuthLoader;
 use crate::certificates::demanded_names;

@@ -14,10 +14,10 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tower::Service;
 use tradewind_control::port::token::PortAuthenticator;
+use tradewind_identity::stream;
+use tradewind_identity::tls::{CertifiedPeer, ControlTls};
 use tradewind_model::network::without_brackets;
 use tradewind_platform::http_client::stream::IoStream;
-use tradewind_platform::identity::stream;
-use tradewind_platform::identity::tls::{CertifiedPeer, ControlTls};
 use tradewind_proxy::upstream::distance::Delayed;
 
 use super::any_address;

@@ -12,9 +12,9 @@ use std::task::{Context, Poll};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tradewind_control::port::token::PortAuthenticator;
+use tradewind_identity::grant::REVOKED_CERTIFICATE;
+use tradewind_identity::tls::CertifiedPeer;
 use tradewind_platform::http_client::stream::IoStream;
-use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
-use tradewind_platform::identity::tls::CertifiedPeer;
 
 /// A connection to an orchestrator or a peer.
 pub struct ControlConnection {

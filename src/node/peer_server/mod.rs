@@ -51,7 +51,7 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::signature::{ContentDigest, NODE_HEADER};
 use tradewind_control::port::{connections, openapi, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
-use tradewind_platform::identity::stream::ControlPortTls;
+use tradewind_identity::stream::ControlPortTls;
 use tradewind_platform::tls::store::Certificates;
 
 pub(crate) use self::purges::issue_client_purges;

@@ -17,13 +17,13 @@ use tradewind_control::port::connections::ConnectionDetails;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_identity::grant::BadToken;
+use tradewind_identity::group_token::{GroupRefusal, GroupToken};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::overrides::OverrideSet;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::protocol::exchange::PullFrame;
-use tradewind_platform::identity::grant::BadToken;
-use tradewind_platform::identity::group_token::{GroupRefusal, GroupToken};
 
 use super::configuration::{frames, parse_position, since_frames};
 use super::sealing_keys;

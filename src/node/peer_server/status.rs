@@ -22,9 +22,9 @@ use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::readiness::NotReadyCause;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
-use tradewind_platform::telemetry::metric_text::{own_expiry, samples, value};
 use tradewind_proto::convert::Field;
 use tradewind_replication::effects::{Event, Input};
+use tradewind_telemetry::metric_text::{own_expiry, samples, value};
 
 use super::super::message::DriverMessage;
 use super::super::view::{NodeView, Revocation};

@@ -11,8 +11,8 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tradewind_control::port::problem;
 use tradewind_model::network::Network;
-use tradewind_platform::telemetry::access_log::AccessLog;
-use tradewind_platform::telemetry::access_log::tap::TapFilter;
+use tradewind_telemetry::access_log::AccessLog;
+use tradewind_telemetry::access_log::tap::TapFilter;
 
 use super::event_stream::event_stream;
 

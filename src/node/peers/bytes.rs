@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use tradewind_platform::telemetry::metric_text;
+use tradewind_telemetry::metric_text;
 
 /// Path prefixes with their `kind` labels. The first matching prefix applies.
 const KINDS: [(&str, &str); 5] = [

@@ -23,6 +23,8 @@ use tradewind_control::wire::purges::batch_proto::{
     MAX_UPDATE_BYTES, decode_update, positions_text,
 };
 use tradewind_control::wire::stream::{traffic_proto, usage_proto};
+use tradewind_identity::sealing::SealingKey;
+use tradewind_identity::tls::CertifiedPeer;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
 use tradewind_model::ledger::record;
 use tradewind_model::protocol::digest::{Digest, DigestReply};
@@ -36,8 +38,6 @@ use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::rate_limit::{BucketLevel, UsageReport};
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
-use tradewind_platform::identity::sealing::SealingKey;
-use tradewind_platform::identity::tls::CertifiedPeer;
 use tradewind_proto::error::WireError;
 use tradewind_replication::effects::{PullWhat, Pulled};
 use tradewind_replication::times::TIMES;

@@ -18,9 +18,9 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::rule::TargetAddress;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::table::RoutesState;
 use tradewind_proxy::routes::unmeasured::Unmeasured;
+use tradewind_telemetry::clock::Clock;
 
 use super::client::PeerClient;
 use crate::view::NodeView;

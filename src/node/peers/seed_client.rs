@@ -17,14 +17,14 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{Request, Response};
 use serde::{Deserialize, Serialize};
+use tradewind_identity::sealing::SealingKey;
+use tradewind_identity::stream::is_other_cluster;
+use tradewind_identity::tls::{CertifiedPeer, ControlTls};
 use tradewind_model::ids::{Epoch, PeerAddr, Revision};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::limits;
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
-use tradewind_platform::identity::sealing::SealingKey;
-use tradewind_platform::identity::stream::is_other_cluster;
-use tradewind_platform::identity::tls::{CertifiedPeer, ControlTls};
 use tradewind_replication::effects::Pulled;
 use tradewind_replication::times::TIMES;
 

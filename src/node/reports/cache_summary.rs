@@ -8,9 +8,9 @@ use tradewind_model::reports::cache_traffic::{
 };
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::reports::traffic::Requests;
-use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::cache::store::Statistics;
 use tradewind_proxy::routes::active::ActiveRoute;
+use tradewind_telemetry::metric_text;
 
 /// The most rules in a cache summary. More would not fit into a message anyway.
 const RULES_MAX: usize = 64;

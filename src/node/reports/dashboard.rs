@@ -32,9 +32,9 @@ use tradewind_model::protocol::follow::FeedState;
 use tradewind_model::protocol::report_details::{NodeLinks, NodeWarning};
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_proxy::routes::sites::Routes;
+use tradewind_telemetry::clock::Clock;
 
 use crate::message::DriverMessage;
 use crate::options::NodeOptions;

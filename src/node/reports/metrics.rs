@@ -11,11 +11,11 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::protocol::follow::{FeedState, Path};
 use tradewind_model::reports::latency::LatencyInfoRow;
-use tradewind_platform::telemetry::histogram;
-use tradewind_platform::telemetry::histogram::{FROM_A_MILLISECOND, Histogram};
-use tradewind_platform::telemetry::metric_text::{samples, value};
 use tradewind_replication::config::Status;
 use tradewind_replication::effects::Event;
+use tradewind_telemetry::histogram;
+use tradewind_telemetry::histogram::{FROM_A_MILLISECOND, Histogram};
+use tradewind_telemetry::metric_text::{samples, value};
 
 use crate::activation::Activator;
 use crate::peers::bytes::PeerBytes;

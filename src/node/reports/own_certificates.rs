@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_identity::tls::ControlTls;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::connections::{Connections, TlsHost};
@@ -14,11 +15,10 @@ use tradewind_model::reports::expiry::{
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort, PortProtocol, RulePorts};
-use tradewind_platform::identity::tls::ControlTls;
-use tradewind_platform::telemetry::counters::connection::Handshakes;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::routes::sites::Routes;
+use tradewind_telemetry::counters::connection::Handshakes;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use crate::traffic::options::TrafficOptions;
 

@@ -6,8 +6,8 @@ use tradewind_control::wire::fleet::document::nodes::Addresses;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::ProcessStats;
 use tradewind_model::rule::ports::NamedPort;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_replication::config::EngineConfig;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use crate::traffic::limits::{self, NodeLimits};
 

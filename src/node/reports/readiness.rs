@@ -3,8 +3,8 @@
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::Action;
 use tradewind_monitor::problems::readiness::DrainedRegion;
-use tradewind_platform::telemetry::metric_text::samples;
 use tradewind_proxy::routes::sites::Routes;
+use tradewind_telemetry::metric_text::samples;
 
 /// The most `ready` rules that get their own series in the metric `tradewind_ready`.
 const MAX_SERIES: usize = 100;

@@ -12,8 +12,8 @@ use tradewind_model::reports::refusal::{
 use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::reports::traffic::Requests;
 use tradewind_monitor::traffic::turns::Turns;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::routes::active::ActiveRoute;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 /// The most causes, and the most sites, in a summary. More would not fit into a message anyway.
 const LISTED_MAX: usize = 64;

@@ -24,8 +24,6 @@ use tradewind_model::reports::traffic::Requests;
 use tradewind_model::rule::{Action, Balance};
 use tradewind_monitor::fault_locations::sampler::Sampler;
 use tradewind_monitor::traffic::turns::{RuleUpdate, Turns};
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
@@ -35,6 +33,8 @@ use tradewind_proxy::routes::roles::role_of_rule;
 use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::upstream::resolve::AddressPolicy;
+use tradewind_telemetry::clock::Clock;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;

@@ -12,8 +12,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::wire::grpc_status::{NOT_GRPC, is_not_grpc};
+use tradewind_identity::stream::is_other_cluster;
 use tradewind_platform::http_client::client::root_cause;
-use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{JoinRequest, RenewRequest};
 

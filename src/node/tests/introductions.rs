@@ -13,13 +13,13 @@ use tokio::sync::watch;
 use tradewind_control::port::connections::{self, PortBounds};
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::{NODE_HEADER, PeerAuth, Signer};
+use tradewind_identity::authority::{ClusterCa, Voucher};
+use tradewind_identity::name::{Identity, Role};
+use tradewind_identity::stream::ControlPortTls;
 use tradewind_model::ids::{NodeId, PeerAddr};
 use tradewind_model::moment::WallTime;
 use tradewind_model::samples::{cluster, key};
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
-use tradewind_platform::identity::authority::{ClusterCa, Voucher};
-use tradewind_platform::identity::name::{Identity, Role};
-use tradewind_platform::identity::stream::ControlPortTls;
 
 use super::several_orchestrators::{end, options};
 use crate::joined::Joined;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
 use tradewind_proxy::cache::store::CacheStore;
+use tradewind_telemetry::clock::Clock;
 
 use super::cache_pressure::CachePressure;
 use super::limits::resident;

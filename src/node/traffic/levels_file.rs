@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tradewind_control::wire::stream::usage_proto;
 use tradewind_platform::storage::private_file;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
+use tradewind_telemetry::clock::Clock;
 
 /// The file that stores how full a node's rate limit buckets are.
 pub(crate) struct LevelsFile {

@@ -13,16 +13,14 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tradewind_model::limits::REGEX_NODE_BYTES;
-use tradewind_platform::dns;
-use tradewind_platform::os;
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::ticks;
+use tradewind_platform::{dns, os, ticks};
 use tradewind_proxy::exchange::bounds::{Bounds, DEFAULT_STREAMS, IDLE_CONNECTIONS, KEEP_ALIVE};
 use tradewind_proxy::exchange::shedding;
 use tradewind_proxy::exchange::shedding::Shedding;
 use tradewind_proxy::transport::buffers::Buffers;
 use tradewind_proxy::transport::stalls::Stalls;
 use tradewind_proxy::upstream::idle_budget::MaxIdle;
+use tradewind_telemetry::clock::Clock;
 
 use super::memory_pressure::MemoryPressure;
 

@@ -11,14 +11,14 @@ use tradewind_control::port::tls_files::{reload_on_change, watch_certificates};
 use tradewind_model::network::Network;
 use tradewind_model::rule::ports::{NamedPort, PORTS_PER_NODE};
 use tradewind_platform::net::sockets::InheritedSockets;
-use tradewind_platform::telemetry::request_metrics::MetricOptions;
-use tradewind_platform::telemetry::tracer::TraceOptions;
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::client_files::ClientFiles;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::listener::quic::sockets::Http3Sockets;
 use tradewind_proxy::listener::threads::{ListenError, TlsListeners};
 use tradewind_proxy::upstream::tls::TargetTls;
+use tradewind_telemetry::request_metrics::MetricOptions;
+use tradewind_telemetry::tracer::TraceOptions;
 
 use super::limits::NodeLimits;
 use crate::error::NodeError;

@@ -17,11 +17,11 @@ use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RelayNode;
 use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize, RelayState};
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::transport::failure::RequestFailure;
 use tradewind_proxy::upstream::parents::{Parent, Parents};
 use tradewind_proxy::upstream::relays::Relaying;
+use tradewind_telemetry::clock::Clock;
 
 use super::parents::FleetParents;
 

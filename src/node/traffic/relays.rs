@@ -17,17 +17,17 @@ use tokio::sync::watch;
 use tradewind_balancer::relays::detours::{Detours, KnownDetour};
 use tradewind_balancer::relays::directory::{KnownRelay, RelayDirectory, RelayId};
 use tradewind_control::port::token::PortAuthenticator;
+use tradewind_identity::tls::ControlTls;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{RelayList, RelayNode};
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::protocol::report_details::DetourLink;
-use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::storage::deferred;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
 use tradewind_proxy::upstream::relays::{RelayTable, Relaying, TransitRelay};
+use tradewind_telemetry::clock::Clock;
 
 use super::parents::FleetParents;
 

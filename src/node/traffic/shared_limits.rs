@@ -14,9 +14,9 @@ use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::rule::rate_limit::{OthersUsage, REPORT_DELAY_MAX, UsageReport};
 use tradewind_monitor::traffic::usage::UsageGossip;
 use tradewind_monitor::traffic::usage_delay::{NodeDelays, SenderDelay};
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
+use tradewind_telemetry::clock::Clock;
+use tradewind_telemetry::metric_text;
 
 use super::levels_file::LevelsFile;
 use crate::view::NodeView;

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use instant_acme::{Account, Error, ExternalAccountKey, NewAccount};
 use tokio::sync::Mutex;
 use tradewind_control::port::erased_arc::ErasedArc;
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_platform::identity::sealing::SealingKey;
 
 use super::authority_client::AuthorityClient;
 use super::credentials::{AccountKey, AcmeCredentials};

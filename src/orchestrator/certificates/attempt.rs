@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use instant_acme::Error;
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::backoff::Backoff;
 use tradewind_model::ledger::certificate::{
     CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
 };
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_platform::identity::sealing::SealingKey;
 
 use super::failed::{AcmeFailure, AcmeRetry};
 use super::issued::Issued;

@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use instant_acme::{AccountCredentials, Error, Key};
 use serde::{Deserialize, Serialize};
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ledger::certificate::Sealed;
-use tradewind_platform::identity::sealing::SealingKey;
 
 use super::failed::AcmeFailure;
 use crate::store::key_file::ClusterKeys;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord, ManagedName};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_replication::commits::write::Intent;
 
 use super::names::NameError;

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tradewind_control::wire::certificate_proto::{encode_upload, is_upload_of};
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::certificate::{
     CertificateRecord, FleetCertificate, SealingKeyId, Upload, upload_id,
@@ -19,7 +20,6 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_platform::tls::upload::CertificatePair;
 use tradewind_replication::commits::write::Intent;
 

@@ -13,8 +13,8 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_monitor::traffic::overview::Rules;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_telemetry::clock::Clock;
 
 /// The minimum time for which dashboards are served the same document.
 const MIN_LIFETIME: Duration = Duration::from_millis(450);

@@ -17,7 +17,7 @@ use tradewind_monitor::fleet::problem::Finding;
 use tradewind_monitor::problems::sync_sources::{
     SourceStatus, SyncSources, TooManySources, source_problems,
 };
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use crate::indexes::ledger_index::LedgerIndex;
 

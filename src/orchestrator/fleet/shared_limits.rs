@@ -14,7 +14,7 @@ use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::rule::rate_limit::{OthersUsage, UsageReport};
 use tradewind_monitor::traffic::usage::{SeenReports, UsageSums};
 use tradewind_monitor::traffic::usage_delay::NodeDelays;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 /// Collects the usage reports of nodes, and broadcasts their sums.
 pub(crate) struct UsageAggregator {

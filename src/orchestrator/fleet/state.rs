@@ -24,8 +24,8 @@ use tradewind_monitor::problems::relay_regions::RelayRegions;
 use tradewind_monitor::rollout::stages::Member;
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_monitor::traffic::overview::Rules;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::schema::problems::closest;
+use tradewind_telemetry::clock::Clock;
 
 use super::document_cache::{DocumentCache, decode_rules};
 use super::fetches::LedgerFetches;

@@ -9,9 +9,9 @@ use tradewind_model::reports::expiry::Expiry;
 use tradewind_model::words::Words;
 use tradewind_monitor::fleet::node_state::{NodeState, node_state};
 use tradewind_monitor::problems::groups::groups;
-use tradewind_platform::telemetry::histogram;
-use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
 use tradewind_replication::commits::fence::Fence;
+use tradewind_telemetry::histogram;
+use tradewind_telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
 
 use crate::inventory;
 use crate::metrics::Metrics;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::Urgency;
-use tradewind_platform::telemetry::metric_text::samples;
 use tradewind_rules::word::Word;
+use tradewind_telemetry::metric_text::samples;
 
 use super::entry::{JournalEntry, grouped};
 

@@ -4,6 +4,7 @@
 use tonic::{Code, Status};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
+use tradewind_identity::name::Identity;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::ledger::writer::may_write;
@@ -11,7 +12,6 @@ use tradewind_model::protocol::follow::{Settled, SettledOutcome};
 use tradewind_model::protocol::group::GroupName;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::document::rule_to_proto;
 
 use super::permissions::CallerPermissions;

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ledger::certificate::{Challenge, NameOrigin};
 use tradewind_model::limits;
-use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_proto::v1::certificate_service_server::CertificateService;
 use tradewind_proto::v1::{
     AddCertificatesRequest, AddCertificatesResponse, CertificateStatus, GetSealingKeysRequest,

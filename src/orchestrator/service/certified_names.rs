@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use tradewind_control::port::own_address::source_towards;
-use tradewind_platform::identity::authority::NODE_HOST;
+use tradewind_identity::authority::NODE_HOST;
 
 /// Returns the certificate names for a node that advertises `peer_ip` and calls from `source`.
 /// `orchestrators` are given as `HOST:PORT`.

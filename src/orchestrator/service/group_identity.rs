@@ -5,13 +5,13 @@
 use std::net::IpAddr;
 
 use tonic::{Request, Status};
+use tradewind_identity::group_token::GroupToken;
+use tradewind_identity::name::Identity;
+use tradewind_identity::token_record::TokenRecord;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::protocol::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
-use tradewind_platform::identity::group_token::GroupToken;
-use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::token_record::TokenRecord;
 use tradewind_proto::v1::{CreateGroupTokenRequest, CreateTokenResponse};
 
 use super::identity::{Identities, check_key};

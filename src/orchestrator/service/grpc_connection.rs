@@ -18,9 +18,9 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tradewind_control::port::connections::{ConnectionPermit, PortBounds, accept};
-use tradewind_platform::identity::stream;
-use tradewind_platform::identity::stream::{ControlPortTls, ServerStream};
-use tradewind_platform::identity::tls::CertifiedPeer;
+use tradewind_identity::stream;
+use tradewind_identity::stream::{ControlPortTls, ServerStream};
+use tradewind_identity::tls::CertifiedPeer;
 
 /// The connection limits of the orchestrator's ports. They allow for a large fleet that connects
 /// from only a few addresses.

@@ -13,16 +13,16 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
+use tradewind_identity::authority::ClusterCa;
+use tradewind_identity::grant::{BadToken, Grant};
+use tradewind_identity::group_token::JoinToken;
+use tradewind_identity::name::Identity;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_platform::identity::authority::ClusterCa;
-use tradewind_platform::identity::grant::{BadToken, Grant};
-use tradewind_platform::identity::group_token::JoinToken;
-use tradewind_platform::identity::name::Identity;
 use tradewind_proto::v1::identity_service_server::IdentityService;
 use tradewind_proto::v1::{
     ClusterKey, CreateGroupTokenRequest, CreateTokenRequest, CreateTokenResponse, JoinRequest,

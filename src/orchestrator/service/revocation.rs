@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use tonic::Status;
 use tradewind_control::wire::token_proto::token_message;
+use tradewind_identity::token_record::{TokenRecord, TokenState};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::marks::{
     JOINED, drain_with, revocation_of_node, revocation_of_person, revocation_of_writer,
 };
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::protocol::group::GroupName;
-use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
 use tradewind_proto::v1::{RevokeGroupRequest, RevokeGroupResponse, RevokeRequest, RevokeResponse};
 use tradewind_rules::schema::problems::closest;
 

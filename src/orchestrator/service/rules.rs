@@ -25,7 +25,6 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_platform::telemetry::tracer::Tracer;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rule_service_server::RuleService;
 use tradewind_proto::v1::{
@@ -42,6 +41,7 @@ use tradewind_replication::commits::write_error::{FaultKind, WriteError};
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_telemetry::tracer::Tracer;
 
 use self::watch::{WatchSession, Watched};
 use super::Reply;

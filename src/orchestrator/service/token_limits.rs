@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tonic::Status;
 use tradewind_control::port::caller::{Caller, Right};
+use tradewind_identity::hosts::{UNCLAIMED, covers};
+use tradewind_identity::name::{Identity, Role, TokenIssuer};
+use tradewind_identity::pools::{
+    is_pool_pattern, is_port_pattern, only_pools, with_pools, with_ports,
+};
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::protocol::group::GROUP_PREFIX;
 use tradewind_model::rule::HostPattern;
-use tradewind_platform::identity::hosts::{UNCLAIMED, covers};
-use tradewind_platform::identity::name::{Identity, Role, TokenIssuer};
-use tradewind_platform::identity::pools::{
-    is_pool_pattern, is_port_pattern, only_pools, with_pools, with_ports,
-};
 use tradewind_proto::v1::CreateTokenRequest;
 use tradewind_rules::schema::problems::quoted;
 use tradewind_rules::schema::section::Normal;

@@ -5,8 +5,8 @@
 //! it has made.
 
 use tonic::Status;
-use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
+use tradewind_identity::name::Identity;
+use tradewind_identity::token_record::{TokenRecord, TokenState};
 
 use super::identity::Identities;
 use super::token_limits::holder_name;

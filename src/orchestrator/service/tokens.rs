@@ -7,12 +7,12 @@ use std::time::Duration;
 use tonic::{Request, Status};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::wire::token_proto::{encode, token_message, token_records};
+use tradewind_identity::grant::Grant;
+use tradewind_identity::name::{Identity, Role};
+use tradewind_identity::token_record::{TokenRecord, TokenState};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::name::{Identity, Role};
-use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
 use tradewind_proto::v1::{
     CreateTokenRequest, CreateTokenResponse, ListTokensRequest, ListTokensResponse,
 };

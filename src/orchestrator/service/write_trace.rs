@@ -7,8 +7,8 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
-use tradewind_platform::telemetry::tracer::Tracer;
 use tradewind_replication::commits::write::WriteResponse;
+use tradewind_telemetry::tracer::Tracer;
 
 use super::status::WriteMethod;
 

@@ -18,11 +18,11 @@ use tradewind_control::wire::certificate_proto::{
     decode_previous_account_key, encode_previous_account_key,
 };
 use tradewind_control::wire::ledger_proto::{decode_key_link, encode_key_link};
+use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::{KeyLink, PrivateKey, Signature};
 use tradewind_model::ledger::trust::Trust;
 use tradewind_model::text::file_text;
-use tradewind_platform::identity::sealing::SealingKey;
 
 use super::error::StoreError;
 

@@ -11,11 +11,11 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
+use tradewind_identity::grant::cluster_key_of;
+use tradewind_identity::name::Identity;
+use tradewind_identity::stream;
+use tradewind_identity::tls::{ClusterCredentials, ControlTls};
 use tradewind_model::ledger::Ledger;
-use tradewind_platform::identity::grant::cluster_key_of;
-use tradewind_platform::identity::name::Identity;
-use tradewind_platform::identity::stream;
-use tradewind_platform::identity::tls::{ClusterCredentials, ControlTls};
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{

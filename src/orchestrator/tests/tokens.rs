@@ -10,9 +10,9 @@ use tonic::{Code, Status};
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::host_permissions::refuse_changes;
 use tradewind_control::wire::token_proto::token_records;
+use tradewind_identity::grant::Grant;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_writer;
-use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{
     CreateGroupTokenRequest, CreateTokenRequest, ListTokensRequest, RevokeRequest,

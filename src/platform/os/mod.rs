@@ -4,6 +4,8 @@
 //! macOS. Both files have the same items, and `--cfg without_linux` selects the fallbacks on Linux
 //! too.
 
+pub mod service;
+
 #[cfg(any(not(target_os = "linux"), without_linux))]
 mod fallback;
 #[cfg(all(target_os = "linux", not(without_linux)))]

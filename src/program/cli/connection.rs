@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use tokio::net::TcpStream;
+use tradewind_identity::grant::Grant;
 use tradewind_model::ids::NodeId;
-use tradewind_platform::identity::grant::Grant;
 
 use super::completion;
 use super::values::entries;

@@ -27,7 +27,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
-use tradewind_platform::telemetry::logs;
+use tradewind_telemetry::logs;
 
 use self::access::{certificate, clusters, identity, keys, password, revoke, tokens};
 use self::arguments::{Arguments, Command};

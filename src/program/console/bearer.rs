@@ -8,8 +8,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use tradewind_identity::grant::{Grant, PREFIX};
 use tradewind_model::lock::Locked;
-use tradewind_platform::identity::grant::{Grant, PREFIX};
 
 use super::failure::CommandFailure;
 use super::token;

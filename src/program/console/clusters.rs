@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use tradewind_platform::identity::grant::Grant;
+use tradewind_identity::grant::Grant;
 use tradewind_platform::storage::{private_file, text_file};
 
 use super::failure::CommandFailure;

@@ -11,10 +11,10 @@ use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_identity::grant::Grant;
+use tradewind_identity::stream::is_other_cluster;
 use tradewind_node::net::connect::Connector;
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
-use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::stream::is_other_cluster;
 
 use super::bearer::Bearer;
 use super::credential::{after_refusal, connector};
@@ -285,8 +285,8 @@ const MAX_LINE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_identity::stream::OtherCluster;
     use tradewind_platform::http_client::client::HttpError;
-    use tradewind_platform::identity::stream::OtherCluster;
 
     use super::*;
 

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_identity::hosts::{covers, overlap};
 use tradewind_import::deny_all;
 use tradewind_import::translation::port_of;
 use tradewind_model::ids::RuleId;
@@ -17,7 +18,6 @@ use tradewind_model::network::without_brackets;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Filter, HostPattern, Rule};
-use tradewind_platform::identity::hosts::{covers, overlap};
 use tradewind_rules::filters::ForwardAuth;
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::{

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use tradewind_platform::telemetry::request_record::RecordedOutcome;
+use tradewind_telemetry::request_record::RecordedOutcome;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};

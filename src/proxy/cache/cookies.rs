@@ -5,8 +5,8 @@
 
 use http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 use tradewind_model::rule::session_cookies::SessionCookies;
-use tradewind_platform::telemetry::counters::cache::CacheCounters;
 use tradewind_rules::filters::cookie_pairs;
+use tradewind_telemetry::counters::cache::CacheCounters;
 
 use crate::transport::fields::headers;
 

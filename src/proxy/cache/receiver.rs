@@ -16,7 +16,7 @@ use http::HeaderMap;
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::fetches::{Announcer, SharedHead};
 use super::request::{self, KeyedRequest};

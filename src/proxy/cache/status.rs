@@ -4,7 +4,7 @@ use std::io::Write;
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use tradewind_model::reports::cache_traffic::CacheResult;
-use tradewind_platform::telemetry::access_log::json_text;
+use tradewind_telemetry::access_log::json_text;
 
 use super::bypass::Bypass;
 use crate::cache::policy::unstored::Unstored;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use tradewind_platform::telemetry::gauge::Gauge;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_telemetry::gauge::Gauge;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 /// Counts a connection in a gauge until it is dropped.
 pub(crate) struct GaugeGuard(Arc<RequestMetrics>, fn(&RequestMetrics) -> &Gauge);

@@ -4,9 +4,9 @@ use http::{HeaderValue, Version};
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
-use tradewind_platform::telemetry::access_log::line::LogTextFields;
-use tradewind_platform::telemetry::refusals::LoggedRefusal;
-use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
+use tradewind_telemetry::access_log::line::LogTextFields;
+use tradewind_telemetry::refusals::LoggedRefusal;
+use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 use crate::exchange::worker::Worker;
 

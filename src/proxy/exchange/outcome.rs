@@ -4,7 +4,7 @@ use http::{HeaderMap, Method, StatusCode};
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::refusal::RefusalCause;
-use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
+use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;

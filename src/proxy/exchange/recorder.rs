@@ -29,11 +29,11 @@ use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_platform::telemetry::access_log::line::{LineTexts, LogTextFields};
-use tradewind_platform::telemetry::counters::cache::CacheUse;
-use tradewind_platform::telemetry::refusals::LoggedRefusal;
-use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
-use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord, StickyResult};
+use tradewind_telemetry::access_log::line::{LineTexts, LogTextFields};
+use tradewind_telemetry::counters::cache::CacheUse;
+use tradewind_telemetry::refusals::LoggedRefusal;
+use tradewind_telemetry::request_metrics::{CountedAt, RuleCounters};
+use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord, StickyResult};
 
 use self::route_cell::RouteCell;
 use crate::exchange::grpc;

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::Notify;
-use tradewind_platform::telemetry::gauge::Gauge;
+use tradewind_telemetry::gauge::Gauge;
 
 use crate::transport::buffers::Buffers;
 use crate::transport::displaceable::{Displaceable, Limit};

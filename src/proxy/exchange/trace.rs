@@ -14,8 +14,8 @@ use tradewind_model::moment::Moment;
 use tradewind_model::network::without_brackets;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
 use tradewind_model::rule::TargetAddress;
-use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
-use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord};
+use tradewind_telemetry::tracer::Tracer;
 
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::RequestFailure;

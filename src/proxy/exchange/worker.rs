@@ -12,10 +12,10 @@ use rand::rngs::SmallRng;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tradewind_model::network::Network;
-use tradewind_platform::telemetry::access_log::LogSender;
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::request_metrics::{RequestMetrics, ThreadMetrics};
-use tradewind_platform::telemetry::tracer::Tracer;
+use tradewind_telemetry::access_log::LogSender;
+use tradewind_telemetry::clock::Clock;
+use tradewind_telemetry::request_metrics::{RequestMetrics, ThreadMetrics};
+use tradewind_telemetry::tracer::Tracer;
 
 use crate::exchange::bounds::Bounds;
 use crate::exchange::lag::Lag;
@@ -54,8 +54,7 @@ pub(crate) struct Worker {
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// Receives the record of every request that has ended.
     #[cfg(test)]
-    pub(crate) records:
-        std::sync::mpsc::Sender<tradewind_platform::telemetry::request_record::RequestRecord>,
+    pub(crate) records: std::sync::mpsc::Sender<tradewind_telemetry::request_record::RequestRecord>,
     pub(crate) bounds: Bounds,
     pub(crate) shedding: Arc<Shedding>,
     /// The permits for client connections on this thread.

@@ -17,7 +17,7 @@ use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::Scheme;
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_platform::telemetry::request_metrics::AttemptEnd;
+use tradewind_telemetry::request_metrics::AttemptEnd;
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::body::open::{OpenBody, Undecided};

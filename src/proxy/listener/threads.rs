@@ -24,11 +24,11 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::ports::{NamedPort, PortProtocol};
 pub use tradewind_platform::net::sockets::ListenError;
 use tradewind_platform::net::sockets::Sockets;
-use tradewind_platform::telemetry::access_log::AccessLog;
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::request_metrics::{RequestMetrics, ThreadMetrics};
-use tradewind_platform::telemetry::tracer::Tracer;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_telemetry::access_log::AccessLog;
+use tradewind_telemetry::clock::Clock;
+use tradewind_telemetry::request_metrics::{RequestMetrics, ThreadMetrics};
+use tradewind_telemetry::tracer::Tracer;
 
 use crate::cache::Cache;
 use crate::cache::store::CacheStore;
@@ -41,13 +41,12 @@ use crate::exchange::bounds::Bounds;
 use crate::exchange::lag::Lag;
 use crate::exchange::shedding::Shedding;
 use crate::exchange::worker::Worker;
-use crate::listener::connection;
 use crate::listener::handshake::{TrafficPort, note_refusal};
 use crate::listener::quic::endpoint;
 use crate::listener::quic::endpoint::{EndpointSettings, ThreadSockets};
 use crate::listener::quic::sockets::{Http3Sockets, RunningSockets};
 use crate::listener::reactor::{PreparedThread, Reactor};
-use crate::listener::room;
+use crate::listener::{connection, room};
 use crate::phases::acme::Challenges;
 use crate::phases::alt_svc::AltSvc;
 use crate::phases::auth::state::AuthState;
@@ -95,8 +94,7 @@ pub struct ProxyConfig {
     pub relaying: Relaying,
     /// Receives the record of every request that has ended.
     #[cfg(test)]
-    pub(crate) records:
-        std::sync::mpsc::Sender<tradewind_platform::telemetry::request_record::RequestRecord>,
+    pub(crate) records: std::sync::mpsc::Sender<tradewind_telemetry::request_record::RequestRecord>,
 }
 
 /// The listening addresses that serve TLS, and their certificates.

@@ -4,8 +4,8 @@ use http::header::ALLOW;
 use http::{Method, Response, request};
 use rand::RngExt;
 use tradewind_model::rule::Action;
-use tradewind_platform::telemetry::request_record::RecordedOutcome;
 use tradewind_rules::filters::vary_by_templates;
+use tradewind_telemetry::request_record::RecordedOutcome;
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::reply::LocalReply;

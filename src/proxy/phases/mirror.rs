@@ -13,8 +13,8 @@ use http_body_util::BodyExt;
 use rand::RngExt;
 use tokio::time::timeout;
 use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_platform::telemetry::counters::mirror::{MirrorResult, RunningCopy};
 use tradewind_rules::filters::Mirror;
+use tradewind_telemetry::counters::mirror::{MirrorResult, RunningCopy};
 
 use crate::exchange::{Exchange, Mirrored, outcome};
 use crate::forward::attempts;

@@ -8,8 +8,8 @@ use http::header::{HOST, HeaderValue};
 use http::{Method, Request, Uri, Version, uri};
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_platform::telemetry::refusals::LoggedRefusal;
-use tradewind_platform::telemetry::request_record::PASSED_TLS;
+use tradewind_telemetry::refusals::LoggedRefusal;
+use tradewind_telemetry::request_record::PASSED_TLS;
 
 use crate::exchange::Exchange;
 use crate::exchange::client::Client;

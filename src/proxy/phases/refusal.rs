@@ -12,8 +12,8 @@ use tradewind_model::network::is_private;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_platform::telemetry::refusals::LoggedRefusal;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod};
+use tradewind_telemetry::refusals::LoggedRefusal;
 
 use crate::exchange::Exchange;
 use crate::exchange::reply::LocalReply;

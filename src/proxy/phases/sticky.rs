@@ -7,7 +7,7 @@ use std::sync::Arc;
 use http::Response;
 use http::header::{HeaderValue, SET_COOKIE};
 use tradewind_balancer::sticky::ReplicaTag;
-use tradewind_platform::telemetry::request_record::StickyResult;
+use tradewind_telemetry::request_record::StickyResult;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;

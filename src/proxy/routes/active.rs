@@ -25,9 +25,9 @@ use tradewind_model::reports::outcome_counts::{ObservedTraffic, TargetError};
 use tradewind_model::reports::traffic::RequestStats;
 use tradewind_model::rule::sets::SetNumber;
 use tradewind_model::rule::{Balance, Rule, TargetAddress};
-use tradewind_platform::telemetry::prefetch::prefetch;
-use tradewind_platform::telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 use tradewind_rules::filters::cookies;
+use tradewind_telemetry::prefetch::prefetch;
+use tradewind_telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 
 use crate::routes::checks::HostCheck;
 use crate::routes::checks::exclusive::RoleSeat;

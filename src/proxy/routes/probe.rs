@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode};
 use memchr::memmem;
 use tokio::time::{Instant, timeout, timeout_at};
 use tradewind_model::rule::{ClientScheme, Probe, Scheme, TargetAddress};
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use crate::routes::checks::rounds::Probed;
 use crate::routes::checks::{HostCheck, TargetCheck};

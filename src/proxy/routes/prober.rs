@@ -15,8 +15,8 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{sleep, timeout};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::ticks;
+use tradewind_telemetry::clock::Clock;
 
 use crate::routes::checks::TargetCheck;
 use crate::routes::checks::rounds::ProbeRound;

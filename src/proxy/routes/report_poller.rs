@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout, timeout_at};
 use tradewind_model::moment::Moment;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use crate::routes::checks::TargetCheck;
 use crate::routes::health_report::{HealthReport, MAX_REPORT_BYTES};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 /// Tracks whether one auth service responds to this node.
 #[derive(Debug, Default)]

@@ -31,7 +31,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Alternative, Rule};
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use self::groups::RuleGroups;
 use self::names::NameState;

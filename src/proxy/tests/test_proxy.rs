@@ -14,12 +14,12 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort};
 use tradewind_model::rule::{Action, Redirect, Rule, Scheme, Target, TargetAddress};
 use tradewind_platform::net::sockets::{InheritedSockets, Sockets};
-use tradewind_platform::telemetry::access_log::AccessLog;
-use tradewind_platform::telemetry::clock::Clock;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
-use tradewind_platform::telemetry::request_record::RequestRecord;
-use tradewind_platform::telemetry::tracer::Tracer;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_telemetry::access_log::AccessLog;
+use tradewind_telemetry::clock::Clock;
+use tradewind_telemetry::request_metrics::RequestMetrics;
+use tradewind_telemetry::request_record::RequestRecord;
+use tradewind_telemetry::tracer::Tracer;
 
 use crate::cache::store::CacheStore;
 use crate::exchange::bounds::Bounds;

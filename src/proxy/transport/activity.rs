@@ -231,7 +231,7 @@ impl ConnectionActivity {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_platform::telemetry::clock::Clock;
+    use tradewind_telemetry::clock::Clock;
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(crate) use tradewind_platform::telemetry::cuts::Cut;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+pub(crate) use tradewind_telemetry::cuts::Cut;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 thread_local! {
     static METRICS: RefCell<Arc<RequestMetrics>> = RefCell::default();

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_platform::telemetry::request_metrics::ThreadMetrics;
+use tradewind_telemetry::request_metrics::ThreadMetrics;
 
 /// How far below the limit of idle connections an eviction may go, so that the next scan is not
 /// needed at once. Closing this many connections delays the thread's requests by less than a

@@ -10,8 +10,8 @@ use http::StatusCode;
 use http::header::{LOCATION, SET_COOKIE};
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
+use tradewind_identity::grant::BadToken;
 use tradewind_model::text::invisible::is_invisible;
-use tradewind_platform::identity::grant::BadToken;
 
 use super::{Dashboard, assets, page};
 use crate::port::caller::Caller;

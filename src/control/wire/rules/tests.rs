@@ -1,7 +1,7 @@
 //! Decisions of the engine and of tokens about rules as people write them.
 
+use tradewind_identity::pools::with_pools;
 use tradewind_model::rule::outline::Outline;
-use tradewind_platform::identity::pools::with_pools;
 use tradewind_replication::protection::auth_services::protected_auth_service;
 use tradewind_rules::schema::text::host_pattern;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;

@@ -5,10 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_identity::grant;
+use tradewind_identity::grant::{BadToken, Grant};
+use tradewind_identity::group_token::JoinToken;
 use tradewind_model::text::suggested_command::SuggestedCommand;
-use tradewind_platform::identity::grant;
-use tradewind_platform::identity::grant::{BadToken, Grant};
-use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::storage::text_file;
 
 use crate::cli::connection::{FleetArguments, LOCAL_CLUSTER, ORCHESTRATOR};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use tradewind_identity::grant::Grant;
+use tradewind_identity::group_token::JoinToken;
 use tradewind_model::moment::millis;
 use tradewind_model::readiness::DRAIN_PREFIX;
-use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::storage::private_file;
 
 use super::groups;
@@ -19,8 +19,7 @@ use crate::cli::values::duration;
 use crate::console::client::{GroupTokenRequest, TokenRequest};
 use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::CommandFailure;
-use crate::console::output;
-use crate::console::token;
+use crate::console::{output, token};
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArguments {

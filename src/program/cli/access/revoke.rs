@@ -3,10 +3,10 @@
 use clap::Args;
 use serde_json::json;
 use tradewind_control::wire::groups_proto::GroupRow;
+use tradewind_identity::token_record::TokenState;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::group::GroupName;
 use tradewind_model::text::plural::plural;
-use tradewind_platform::identity::token_record::TokenState;
 
 use super::tokens;
 use super::uploads::exposure_warning;

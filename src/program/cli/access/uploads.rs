@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use tradewind_model::ledger::certificate::MANUAL_SOURCE;
 use tradewind_model::text::plural::plural;
 use tradewind_model::text::suggested_command::SuggestedCommand;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile};
 use tradewind_platform::tls::files::certificate_files;
 use tradewind_platform::tls::upload::CertificatePair;
+use tradewind_telemetry::clock::Clock;
 
 use crate::cli::connection::FleetArguments;
 use crate::console::client::{CertificateList, UploadRow};

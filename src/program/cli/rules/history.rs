@@ -8,11 +8,11 @@ use tradewind_control::wire::fleet::document::changes::VersionChange;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::HISTORY;
 use tradewind_model::moment::millis;
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_replication::commits::history_entry::HistoryKind;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::document::{rollout_json, rule_data_to_json};
 use tradewind_rules::wire::version::RuleVersion;
+use tradewind_telemetry::clock::Clock;
 
 use super::commit::{CommitOptions, Wait, commit};
 use super::held_rules::HeldRules;

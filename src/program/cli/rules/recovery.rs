@@ -10,7 +10,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::text::plural::plural;
 use tradewind_orchestrator::offline_admin;
 use tradewind_orchestrator::offline_admin::{RecoverFailure, RecoverOptions};
-use tradewind_platform::telemetry::logs;
+use tradewind_telemetry::logs;
 
 use super::commit::print_applied;
 use super::history::stored_rule_json;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use tradewind_platform::telemetry::access_log::{AccessLog, LogSelection};
 use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_telemetry::access_log::{AccessLog, LogSelection};
 
 use crate::console::failure::CommandFailure;
 

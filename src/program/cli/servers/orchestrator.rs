@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, offline_admin};
 use tradewind_platform::net::sockets::all_interfaces;
-use tradewind_platform::telemetry::service;
+use tradewind_platform::os::service;
 
 use super::orchestrator_arguments::{OrchestratorArguments, OrchestratorCommand};
 use super::token_secrets::reconciler::TokenReconciler;

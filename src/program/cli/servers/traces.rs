@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use tradewind_platform::http_client::dialer::HttpDialer;
-use tradewind_platform::telemetry::otlp::Collector;
-use tradewind_platform::telemetry::tracer::TraceOptions;
+use tradewind_telemetry::otlp::Collector;
+use tradewind_telemetry::tracer::TraceOptions;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraceArguments {

@@ -9,12 +9,12 @@ use clap::Args;
 use tradewind_model::network::Network;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
-use tradewind_platform::telemetry::request_metrics::MetricOptions;
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::exchange::bounds::{DEFAULT_STREAMS, MAX_STREAMS};
 use tradewind_proxy::exchange::shedding;
 use tradewind_rules::schema::quantity::{parse_duration, parse_size};
+use tradewind_telemetry::request_metrics::MetricOptions;
 
 use super::traces::TraceArguments;
 use crate::cli::values::{entries, listener, paths};

@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use tradewind_import::choices::Choices;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::sync_source::HEARTBEAT_TIMEOUTS;
-use tradewind_platform::telemetry::logs;
 use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_telemetry::logs;
 
 use super::entrances::{KubernetesEntrances, TraefikEntrances};
 use super::sync_ingress::IngressArguments;

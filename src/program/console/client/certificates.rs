@@ -1,9 +1,9 @@
 //! Client of CertificateService.
 
 use bytes::Bytes;
+use tradewind_identity::grant::Grant;
 use tradewind_model::ledger::certificate::Challenge;
 use tradewind_model::limits;
-use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
 

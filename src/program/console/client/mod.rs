@@ -25,10 +25,10 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 use tradewind_control::wire::commit_note::{add_note, mark_restoring};
 use tradewind_control::wire::grpc_status::{NOT_GRPC, is_not_grpc};
+use tradewind_identity::stream::is_other_cluster;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::head::Position;
 use tradewind_platform::http_client::client::root_cause;
-use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_proto::v1 as proto;
 // Commands display these generated types without converting them.
 pub(crate) use tradewind_proto::v1::{

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Subcommand;
 use tradewind_platform::os;
-use tradewind_platform::telemetry::logs;
+use tradewind_telemetry::logs;
 
 use super::changes::{self, ChangesArguments};
 use super::latency::command::{self as latency, LatencyArguments};

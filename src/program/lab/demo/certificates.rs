@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
+use tradewind_identity::authority::{ClusterCa, Voucher};
+use tradewind_identity::name::{Identity, Role};
+use tradewind_identity::tls::ControlTls;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
-use tradewind_platform::identity::authority::{ClusterCa, Voucher};
-use tradewind_platform::identity::name::{Identity, Role};
-use tradewind_platform::identity::tls::ControlTls;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
 
 const LIFETIME: Duration = Duration::from_hours(365 * 24);

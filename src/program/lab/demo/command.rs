@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde_json::Value;
 use tradewind_control::port::background;
-use tradewind_platform::telemetry::logs;
+use tradewind_telemetry::logs;
 
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
 use super::fleet::DemoFleet;

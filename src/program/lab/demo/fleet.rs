@@ -12,8 +12,8 @@ use tokio::sync::Mutex;
 use tradewind_model::ids::NodeId;
 use tradewind_node::{Node, NodeOptions, TrafficOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
-use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_replication::config::Pace;
+use tradewind_telemetry::access_log::AccessLog;
 
 use super::arguments::DemoCommand;
 use super::certificates::RelayAuthority;

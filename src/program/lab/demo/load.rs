@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tradewind_control::port::background;
 use tradewind_model::lock::Locked;
-use tradewind_platform::telemetry::logs;
+use tradewind_telemetry::logs;
 
 use super::target::TARGET_HEADER;
 use crate::console::failure::CommandFailure;

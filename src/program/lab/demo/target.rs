@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tradewind_control::port::background;
 use tradewind_platform::os;
-use tradewind_platform::telemetry::logs;
+use tradewind_telemetry::logs;
 
 use crate::console::failure::CommandFailure;
 use crate::console::runtime::{Signals, run_control};

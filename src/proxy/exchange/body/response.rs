@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::header::{HeaderMap, HeaderName};
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
-use tradewind_platform::telemetry::request_record::RecordedOutcome;
+use tradewind_telemetry::request_record::RecordedOutcome;
 
 use crate::exchange::body::ahead::ResponseAhead;
 use crate::exchange::body::compressed::CompressedBody;

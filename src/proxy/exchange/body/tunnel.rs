@@ -19,9 +19,9 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tradewind_model::reports::outcome::{AttemptFault, RequestOutcome};
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_platform::telemetry::counters::tunnel::TunnelBytes;
-use tradewind_platform::telemetry::counters::tunnel_clients::TunnelClient;
-use tradewind_platform::telemetry::request_record::RecordedOutcome;
+use tradewind_telemetry::counters::tunnel::TunnelBytes;
+use tradewind_telemetry::counters::tunnel_clients::TunnelClient;
+use tradewind_telemetry::request_record::RecordedOutcome;
 
 use self::silence::{SilenceWatch, Silent};
 pub(crate) use self::target_watch::TargetWatch;

@@ -10,9 +10,9 @@ use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::rule_counts::RuleCounter;
-use tradewind_platform::telemetry::counters::tunnel::TunnelBytes;
-use tradewind_platform::telemetry::counters::tunnel_clients::TunnelClient;
-use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
+use tradewind_telemetry::counters::tunnel::TunnelBytes;
+use tradewind_telemetry::counters::tunnel_clients::TunnelClient;
+use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 use super::{RecorderRole, RequestRecorder};
 use crate::exchange::outcome;

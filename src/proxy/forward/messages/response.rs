@@ -9,7 +9,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_platform::telemetry::request_record;
+use tradewind_telemetry::request_record;
 
 use crate::exchange::body::response::{Ahead, ProxyBody, ResponseBody};
 use crate::exchange::body::tunnel::{TargetWatch, Tunnel};

@@ -14,7 +14,7 @@ use tradewind_balancer::evidence::ComparisonResult;
 use tradewind_balancer::path_health::{AffectedRequests, ForwardingPath, PathFailure};
 use tradewind_balancer::plan::{Blame, FailureCause, SendFailure};
 use tradewind_model::moment::Moment;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;

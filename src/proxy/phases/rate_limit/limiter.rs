@@ -14,8 +14,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::traffic::RefusedClient;
 use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, Usage};
-use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
+use tradewind_telemetry::clock::Clock;
 
 use super::buckets::{BucketShard, Buckets, LockedBuckets};
 use super::refusals::LimitRefusals;

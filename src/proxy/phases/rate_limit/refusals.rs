@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::traffic::RefusedClient;
-use tradewind_platform::telemetry::metric_text;
 use tradewind_rules::filters::ActiveLimit;
+use tradewind_telemetry::metric_text;
 
 #[derive(Debug, Default)]
 pub(super) struct LimitRefusals {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::{CheckDowntime, HostCheck, TargetCheck};
 use crate::routes::probe_failure::ProbeFailure;

@@ -26,7 +26,7 @@ use rustls::{
 use tempfile::TempDir;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
-use tradewind_platform::identity::stream::{ControlPortTls, accept};
+use tradewind_identity::stream::{ControlPortTls, accept};
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::client_files::ClientFiles;
 use tradewind_platform::tls::store::Certificates;

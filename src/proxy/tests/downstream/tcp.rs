@@ -12,7 +12,7 @@ use tradewind_model::network::Network;
 use tradewind_model::reports::responses::Responses;
 use tradewind_model::rule::Rule;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_platform::telemetry::request_record::RequestRecord;
+use tradewind_telemetry::request_record::RequestRecord;
 
 use super::passthrough::{SSL_REQUEST, reset, rule};
 use super::tls::TestCertificates;

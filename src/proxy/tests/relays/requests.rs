@@ -12,12 +12,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
+use tradewind_identity::authority::{ClusterCa, Voucher};
+use tradewind_identity::name::{Identity, Role};
+use tradewind_identity::tls::{ClusterCredentials, ControlTls};
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, Balance, Rule, Scheme};
-use tradewind_platform::identity::authority::{ClusterCa, Voucher};
-use tradewind_platform::identity::name::{Identity, Role};
-use tradewind_platform::identity::tls::{ClusterCredentials, ControlTls};
 
 use crate::tests::messages::tunnels::{ASK, shouting};
 use crate::tests::test_proxy::{

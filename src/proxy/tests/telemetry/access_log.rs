@@ -11,7 +11,7 @@ use h2::server::SendResponse;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use serde_json::Value;
 use tradewind_model::rule::{Action, Balance, Rule, Scheme};
-use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_telemetry::access_log::AccessLog;
 
 use crate::tests::downstream::http2::{ask, connect, whole};
 use crate::tests::test_proxy::{

@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Version};
 use tradewind_model::rule::{Action, Balance, HostPattern, Respond, Rule};
-use tradewind_platform::telemetry::request_record::RecordedOutcome::{
+use tradewind_telemetry::request_record::RecordedOutcome::{
     Cancelled, Failed, Forwarded, Local, Truncated, Tunnelled,
 };
-use tradewind_platform::telemetry::request_record::{RecordedOutcome, RequestRecord};
+use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord};
 
 use crate::tests::downstream::http2::{ask, connect, get, whole};
 use crate::tests::messages::tunnels::{ASK, echoing, extended, shouting};

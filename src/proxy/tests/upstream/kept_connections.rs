@@ -15,7 +15,7 @@ use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
 use tradewind_model::network::Network;
 use tradewind_model::rule::Scheme;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use crate::tests::test_proxy::{TEST_TIMEOUT, block_on};
 use crate::transport::bodies::body::{BodyProgress, RequestBody};

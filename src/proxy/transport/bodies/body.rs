@@ -15,7 +15,7 @@ use http::header::HeaderName;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 use tradewind_model::moment::Moment;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use crate::transport::bodies::body_copy::BodyCopy;
 use crate::transport::bodies::client_body::ClientBody;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body::{Body, Frame};
 use tokio::sync::oneshot::{Receiver, Sender, channel};
-use tradewind_platform::telemetry::counters::mirror::MirrorResult;
+use tradewind_telemetry::counters::mirror::MirrorResult;
 
 use crate::transport::bodies::replay::{PIECE_OVERHEAD, Replay};
 use crate::transport::buffers::{BufferReservation, Buffers};

@@ -16,7 +16,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tradewind_platform::os;
-use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+use tradewind_telemetry::request_metrics::RequestMetrics;
 
 /// The capacity of a pipe. The kernel's default of 64 KiB takes a tenth more CPU time.
 pub(crate) const PIPE_BYTES: usize = 256 << 10;

@@ -8,7 +8,7 @@ use std::task::Poll;
 use tokio::io::ReadBuf;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::pipe::{MIN_SPLICED_BYTES, Pipes};
 use super::upload::{SplicedUpload, Uploads};

@@ -71,7 +71,7 @@ impl SentCopy {
 #[cfg(test)]
 mod tests {
     use tokio::time::Instant;
-    use tradewind_platform::telemetry::clock::Clock;
+    use tradewind_telemetry::clock::Clock;
 
     use super::*;
     use crate::transport::bodies::body::BodyProgress;

@@ -11,7 +11,7 @@ use tradewind_model::samples::{forwarding, id, node, s};
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_monitor::traffic::overview::Rules;
 use tradewind_monitor::traffic::turns::{RuleUpdate, Turns};
-use tradewind_platform::telemetry::request_metrics::RuleCounters;
+use tradewind_telemetry::request_metrics::RuleCounters;
 
 use super::document_of;
 use crate::wire::stream::traffic_proto::{message, read};

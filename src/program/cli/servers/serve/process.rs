@@ -11,12 +11,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tradewind_identity::name::Identity;
 use tradewind_model::ids::NodeId;
 use tradewind_node::joined::Joined;
 use tradewind_node::{Node, NodeError, NodeOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
-use tradewind_platform::identity::name::Identity;
-use tradewind_platform::telemetry::service;
+use tradewind_platform::os::service;
 use tradewind_rules::wire::document::ParsedRule;
 
 use super::arguments::{ServeArguments, ServeSettings, own_host};
@@ -24,9 +24,8 @@ use super::reconciler::RuleReconciler;
 use super::source::loopback_targets;
 use super::writer::{RuleWriter, connect};
 use crate::build_info::begin_server_log;
-use crate::cli::servers::inherited_sockets;
 use crate::cli::servers::node::{run_to_end, serve};
-use crate::cli::servers::validation;
+use crate::cli::servers::{inherited_sockets, validation};
 use crate::console::clusters::Clusters;
 use crate::console::failure::CommandFailure;
 use crate::console::local_data;

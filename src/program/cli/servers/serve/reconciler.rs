@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use tradewind_identity::name::Identity;
 use tradewind_orchestrator::Orchestrator;
-use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::document::ParsedRule;
 
 use super::source::RuleSource;

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tradewind_identity::grant::Grant;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::commit_note::CommitNote;
-use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::storage::deferred;
 use tradewind_proxy::upstream::resolve::LocalTargets;
 use tradewind_replication::commits::write::Outcome;

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tradewind_identity::grant::Grant;
+use tradewind_identity::group_token::GroupToken;
+use tradewind_identity::name::Role;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::limits::WRITE_PREFIXES;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::group_token::GroupToken;
-use tradewind_platform::identity::name::Role;
 
 use super::setting::{TokenHolder, TokenPermissions, TokenSecret};
 

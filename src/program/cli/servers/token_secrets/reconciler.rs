@@ -12,12 +12,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use serde_json::{Value, json};
+use tradewind_identity::grant::Grant;
+use tradewind_identity::name::Role;
 use tradewind_import::kubernetes::api::object::{AnyObject, Secret, SecretData};
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_orchestrator::Orchestrator;
-use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::name::Role;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::plan::{StoredToken, TOKEN_LIFETIME, plan};
 use super::setting::{TokenHolder, TokenPermissions, TokenSecret};

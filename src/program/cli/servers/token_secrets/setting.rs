@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
+use tradewind_identity::pools::{is_pool_pattern, is_port_pattern};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::marks::revocation_of_person;
 use tradewind_model::protocol::group::GroupName;
-use tradewind_platform::identity::pools::{is_pool_pattern, is_port_pattern};
 
 const FORM: &str = "expected secret=NAMESPACE/NAME, and either group=NAME with an optional region= \
  and prefix=, or writer=NAME,prefix=TEXT with an optional pool= and a port= for each named port";

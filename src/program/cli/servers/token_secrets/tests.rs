@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 use axum::extract::State;
 use axum::routing::get;
 use serde_json::{Value, json};
+use tradewind_import::kubernetes::api::checked::Checked;
+use tradewind_import::kubernetes::api::object::SecretData;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::plan::plan;
 use super::reconciler::{TokenReconciler, stored_tokens};
 use super::setting::{TokenPermissions, TokenSecret};
-use tradewind_import::kubernetes::api::checked::Checked;
-use tradewind_import::kubernetes::api::object::SecretData;
 
 const GROUP: &str = "group=edge,region=fra,prefix=a-";
 const WRITER: &str = "writer=sync,prefix=a-,pool=prod/*";

@@ -2,9 +2,8 @@
 
 use std::cell::Cell;
 
-use tradewind_model::rule::Scheme;
-use tradewind_model::rule::TargetAddress;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_telemetry::clock::Clock;
 
 use super::*;
 use crate::routes::checks::rounds::{MAX_SEPARATE_PROBES, MAX_SHARED_PROBES, ProbeRound};

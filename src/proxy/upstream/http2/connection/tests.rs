@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use http::{Request, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::*;
 use crate::transport::bodies::body::{BodyProgress, RequestBody};

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::{LocalSet, yield_now};
 use tokio::time::{interval, sleep};
 use tradewind_model::rule::Scheme;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_telemetry::clock::Clock;
 
 use super::*;
 use crate::tests::upstream::dialling::named;
