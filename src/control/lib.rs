@@ -2,9 +2,11 @@
 //! not part of this crate.
 //!
 //! Begin with [`wire`], which encodes and validates the messages between them. [`port`] has the
-//! authentication, the limits and the dashboard of their control ports.
+//! authentication, the limits and the dashboard of their control ports, and [`connect`] connects to
+//! these ports.
 //!
 //! This crate is internal and may change in any release.
 
+pub mod connect;
 pub mod port;
 pub mod wire;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use tradewind_control::connect::connector::ControlDistance;
 use tradewind_control::port::access::PortAccess;
 use tradewind_control::port::own_address::OwnAddress;
 pub use tradewind_control::port::signature::PeerAuth;
@@ -28,7 +29,6 @@ use tradewind_telemetry::clock::Clock;
 use super::disk;
 use super::error::NodeError;
 use super::joined::Joined;
-use super::net::connect::ControlDistance;
 use super::peers::names;
 use super::traffic::options::{NEEDS_CERTIFICATE, TrafficOptions};
 use super::traffic::relays::NamedRelay;

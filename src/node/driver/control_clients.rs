@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tonic::metadata::MetadataValue;
+use tradewind_control::connect::connector::Connector;
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::Signer;
 use tradewind_model::protocol::report_details::BalancerSettings;
@@ -16,7 +17,6 @@ use tradewind_proxy::listener::threads::ProxyConfig;
 use tradewind_telemetry::clock::Clock;
 
 use crate::net::announced_address::AnnouncedAddress;
-use crate::net::connect::Connector;
 use crate::options::{NodeOptions, PeerAuth};
 use crate::peers::client::PeerClient;
 use crate::reports::metrics::NodeMetrics;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use rcgen::{KeyPair, PublicKeyData};
 use tokio::task::JoinSet;
+use tradewind_control::connect::connector::Connector;
 use tradewind_identity::name::Role;
 use tradewind_identity::tls::CertifiedPeer;
 use tradewind_model::ledger::key::PublicKey;
@@ -18,7 +19,6 @@ use tradewind_model::ledger::key::PublicKey;
 use super::current_token::CurrentToken;
 use super::progress::JoinProgress;
 use crate::joined::{Chain, Joined};
-use crate::net::connect::Connector;
 use crate::subscriber::joining::{CallError, IdentityClient};
 
 /// The shortest and the longest pause before an orchestrator is tried again. The random pause spreads

@@ -1,8 +1,4 @@
-//! Outgoing control connections, and the addresses that they may use.
+//! The address that a node announces, and those at which it may contact its peers.
 
 pub(super) mod address_policy;
 pub(super) mod announced_address;
-mod any_address;
-pub mod connect;
-pub mod connection;
-pub(super) mod observed;

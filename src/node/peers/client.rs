@@ -15,6 +15,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper_util::client::legacy::connect::capture_connection;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tradewind_control::connect::connector::Connector;
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::{NODE_HEADER, PeerCredentials, Signer};
 use tradewind_control::wire::peer::json;
@@ -44,7 +45,6 @@ use tradewind_replication::times::TIMES;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::bytes::{PeerBytes, TransferDirection};
-use crate::net::connect::Connector;
 
 /// Media type of pulled bodies.
 pub(crate) const PROTOBUF: &str = "application/x-protobuf";

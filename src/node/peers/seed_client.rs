@@ -17,6 +17,7 @@ use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{Request, Response};
 use serde::{Deserialize, Serialize};
+use tradewind_control::connect::connector::Connector;
 use tradewind_identity::sealing::SealingKey;
 use tradewind_identity::stream::is_other_cluster;
 use tradewind_identity::tls::{CertifiedPeer, ControlTls};
@@ -29,7 +30,6 @@ use tradewind_replication::effects::Pulled;
 use tradewind_replication::times::TIMES;
 
 use super::client::{PeerError, read_body, read_pulled, read_sealing_keys};
-use crate::net::connect::Connector;
 
 /// The error code with which a seed refuses a revoked token.
 pub(crate) const TOKEN_REVOKED: &str = "token_revoked";

@@ -10,15 +10,14 @@ use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
+use tradewind_control::connect::connector::Connector;
+use tradewind_control::connect::observed::ConnectionFacts;
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::wire::grpc_status::{NOT_GRPC, is_not_grpc};
 use tradewind_identity::stream::is_other_cluster;
 use tradewind_platform::http_client::client::root_cause;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{JoinRequest, RenewRequest};
-
-use crate::net::connect::Connector;
-use crate::net::observed::ConnectionFacts;
 
 /// The timeout of a call that can be retried at another orchestrator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

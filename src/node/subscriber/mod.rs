@@ -24,6 +24,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
+use tradewind_control::connect::connector::Connector;
+use tradewind_control::connect::observed::ConnectionFacts;
 use tradewind_control::wire::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
@@ -38,8 +40,6 @@ use self::failure::FollowFailure;
 use self::membership::{HandshakeProgress, OrchestratorUrl};
 use super::net::address_policy::PeerPolicy;
 use super::net::announced_address::AnnouncedAddress;
-use super::net::connect::Connector;
-use super::net::observed::ConnectionFacts;
 use super::traffic::relays::KnownRelays;
 use super::traffic::shared_limits::{NodeSharedLimits, StreamLimits};
 

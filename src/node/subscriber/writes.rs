@@ -21,6 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
+use tradewind_control::connect::connector::Connector;
 use tradewind_control::wire::commit_note::add_note;
 use tradewind_control::wire::fleet::outline::WantedDocument;
 use tradewind_control::wire::fleet::selection::FleetSelection;
@@ -40,7 +41,6 @@ use tradewind_replication::commits::write::Intent;
 
 use super::failure::FollowFailure;
 use super::membership::{Membership, OrchestratorUrl};
-use crate::net::connect::Connector;
 
 /// The timeout for connecting, including the health check.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

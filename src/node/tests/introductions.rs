@@ -10,6 +10,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tradewind_control::connect::connector::Connector;
 use tradewind_control::port::connections::{self, PortBounds};
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::{NODE_HEADER, PeerAuth, Signer};
@@ -23,7 +24,6 @@ use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};
 
 use super::several_orchestrators::{end, options};
 use crate::joined::Joined;
-use crate::net::connect::Connector;
 use crate::peers::client::PeerClient;
 use crate::{Node, NodeOptions};
 

@@ -1,6 +1,8 @@
-//! Listening sockets, socket options and write timeouts, for traffic ports and control ports.
+//! Sockets for traffic and for control: listening, connecting, options and write timeouts.
 
 mod delegate;
+pub mod distance;
+pub mod happy_eyeballs;
 mod sock_diag;
 pub mod sockets;
 pub mod stall;

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use http::Uri;
 use tokio::net::TcpStream;
+use tradewind_control::connect::connector::Connector;
 use tradewind_identity::grant::{Grant, cluster_key_of};
 use tradewind_identity::stream;
 use tradewind_identity::tls::ControlTls;
 use tradewind_model::network::without_brackets;
-use tradewind_node::net::connect::Connector;
 
 use super::clusters::Clusters;
 use super::failure::CommandFailure;

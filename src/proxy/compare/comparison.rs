@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::time::{sleep_until, timeout};
 use tradewind_balancer::evidence::ComparisonResult;
 use tradewind_balancer::{FailoverCost, SECOND_CHANCE};
+use tradewind_platform::net::happy_eyeballs;
 
 use super::tester::{Tester, Via};
-use crate::upstream::happy_eyeballs;
 use crate::upstream::relays::Relay;
 use crate::upstream::shared_tests::{Test, TestResult};
 

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tradewind_balancer::plan::PlanScope;
+use tradewind_platform::net::happy_eyeballs::STAGGER;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
 use crate::routes::active::Upstream;
 use crate::transport::fields::relay_headers::PROPAGATION_TIME;
 use crate::upstream::connection_auth;
-use crate::upstream::happy_eyeballs::STAGGER;
 
 /// The round trips needed to connect: one for TCP, and up to two for TLS.
 const ROUND_TRIPS: f64 = 3.0;

@@ -15,15 +15,14 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tradewind_model::rule::{Scheme, TargetAddress};
-use tradewind_platform::net::tcp;
+use tradewind_platform::net::distance::Delayed;
+use tradewind_platform::net::{happy_eyeballs, tcp};
 use tradewind_platform::tls::client_files::Alpn;
 
 use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::OwnCertificate;
 use crate::transport::proxy_header;
-use crate::upstream::distance::Delayed;
 use crate::upstream::endpoint::Endpoint;
-use crate::upstream::happy_eyeballs;
 use crate::upstream::http1::connection::Http1Connection;
 use crate::upstream::http2::connection::Multiplexed;
 use crate::upstream::names::Replica;

@@ -4,9 +4,7 @@
 pub(crate) mod connection_auth;
 mod detour;
 pub mod dial;
-pub mod distance;
 pub(crate) mod endpoint;
-pub mod happy_eyeballs;
 pub(crate) mod head_size;
 pub(crate) mod http1;
 pub(crate) mod http2;

@@ -21,8 +21,7 @@ use tokio::time::Instant;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::dns;
-
-use crate::upstream::happy_eyeballs;
+use tradewind_platform::net::happy_eyeballs;
 
 /// A host and a port. The address policy depends on both.
 pub(crate) type NameKey = (Arc<str>, u16);

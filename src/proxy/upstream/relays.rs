@@ -22,6 +22,7 @@ use tokio_rustls::client::TlsStream;
 use tradewind_balancer::path_health::ForwardingPath;
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::TargetAddress;
+use tradewind_platform::net::distance::Delayed;
 use tradewind_platform::net::tcp;
 
 use crate::applied_purges::PurgeProgress;
@@ -31,7 +32,6 @@ use crate::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
 use crate::upstream::dial::Distance;
-use crate::upstream::distance::Delayed;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::parents::Parents;
 use crate::upstream::relay_stream::RelayStream;

@@ -3,9 +3,8 @@
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
+use tradewind_platform::net::distance::Delayed;
 use tradewind_platform::net::tcp;
-
-use crate::upstream::distance::Delayed;
 
 pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin {
     /// Makes dropping the stream reset the connection instead of closing it (RFC 9293, section

@@ -12,6 +12,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
+use tradewind_control::connect::connector::Connector;
 use tradewind_control::wire::fleet::outline::{self, FleetOutline, WantedDocument};
 use tradewind_control::wire::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
@@ -31,7 +32,6 @@ use tradewind_model::reports::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
 use tradewind_model::samples;
-use tradewind_node::net::connect::Connector;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;

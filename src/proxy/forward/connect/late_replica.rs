@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tradewind_balancer::plan::Environment;
 use tradewind_model::rule::Scheme;
+use tradewind_platform::net::happy_eyeballs;
 
 use super::late_connection::may_outwait;
 use crate::compare::{TestQuestion, Tester};
 use crate::forward::context::SendContext;
-use crate::upstream::happy_eyeballs;
 
 /// The maximum number of other replicas that one attempt races.
 const MAX_RACED_REPLICAS: usize = 8;

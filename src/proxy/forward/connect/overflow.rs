@@ -8,12 +8,12 @@ use tradewind_balancer::TargetCell;
 use tradewind_balancer::evidence::MAX_CONNECT_WAIT;
 use tradewind_balancer::plan::{Environment, Plan, PlanScope};
 use tradewind_model::moment::Moment;
+use tradewind_platform::net::happy_eyeballs::STAGGER;
 
 use super::late_connection::WaitEnd;
 use crate::compare::{TestQuestion, Tester};
 use crate::forward::affected_clients;
 use crate::forward::context::SendContext;
-use crate::upstream::happy_eyeballs::STAGGER;
 
 /// Tracks how long a request's target has not accepted it.
 #[derive(Default)]

@@ -12,11 +12,11 @@ use tokio::time::timeout;
 use tradewind_balancer::prior::Prior;
 use tradewind_model::network::Network;
 use tradewind_model::rule::Scheme;
+use tradewind_platform::net::happy_eyeballs::STAGGER;
 
 use crate::routes::prober::visit;
 use crate::tests::test_proxy::{TEST_TIMEOUT, TestProxy, block_on, closed_port, forward, status};
 use crate::upstream::dial::{OpenedConnection, TargetDialer};
-use crate::upstream::happy_eyeballs::STAGGER;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::pool::{ConnectionPool, Endpoint};
 use crate::upstream::relays::Relaying;

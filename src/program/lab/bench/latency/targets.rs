@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, watch};
 use tradewind_control::port::background;
 use tradewind_model::lock::Locked;
 use tradewind_platform::http_client::stream::IoStream;
-use tradewind_proxy::upstream::distance::Delayed;
+use tradewind_platform::net::distance::Delayed;
 
 use crate::lab::load::AnyError;
 use crate::lab::ports::accept;

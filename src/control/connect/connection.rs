@@ -11,10 +11,11 @@ use std::task::{Context, Poll};
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tradewind_control::port::token::PortAuthenticator;
 use tradewind_identity::grant::REVOKED_CERTIFICATE;
 use tradewind_identity::tls::CertifiedPeer;
 use tradewind_platform::http_client::stream::IoStream;
+
+use crate::port::token::PortAuthenticator;
 
 /// A connection to an orchestrator or a peer.
 pub struct ControlConnection {

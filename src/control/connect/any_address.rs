@@ -8,7 +8,7 @@ use std::pin::Pin;
 
 use tokio::net::TcpStream;
 use tradewind_platform::dns;
-use tradewind_proxy::upstream::happy_eyeballs;
+use tradewind_platform::net::happy_eyeballs;
 
 /// Resolves a host name or an address literal. Returns the addresses in random order, so that a
 /// fleet spreads its connections over them.

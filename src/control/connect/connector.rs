@@ -13,16 +13,16 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tower::Service;
-use tradewind_control::port::token::PortAuthenticator;
 use tradewind_identity::stream;
 use tradewind_identity::tls::{CertifiedPeer, ControlTls};
 use tradewind_model::network::without_brackets;
 use tradewind_platform::http_client::stream::IoStream;
-use tradewind_proxy::upstream::distance::Delayed;
+use tradewind_platform::net::distance::Delayed;
 
 use super::any_address;
 use super::connection::ControlConnection;
 use super::observed::{ConnectionFacts, ObservedConnection};
+use crate::port::token::PortAuthenticator;
 
 /// Returns the simulated one-way delay to a `host:port`, for demonstrations.
 pub type ControlDistance = Arc<dyn Fn(&str) -> Duration + Send + Sync>;
