@@ -37,9 +37,7 @@
 pub mod cli;
 
 mod build_info;
-mod console;
 mod lab;
-mod sync;
 
 /// The gRPC API.
 pub mod wire {

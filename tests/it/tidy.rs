@@ -63,7 +63,7 @@ const GENERATED: [&str; 8] = [
     "program/lib.rs",
     "orchestrator/service/",
     "node/subscriber/",
-    "program/console/client/",
+    "client/api/",
     "program/lab/bench/followers.rs",
 ];
 

@@ -11,11 +11,11 @@ use clap::{Args, Command, FromArgMatches};
 use clap_complete::Shell;
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::{CompleteEnv, Shells};
+use tradewind_client::api::OrchestratorClient;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 
 use super::connection::FleetArguments;
-use crate::console::client::OrchestratorClient;
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 
 /// If the completion script started this process, prints the completions and exits.
 pub(super) fn answer_shell(command: fn() -> Command) {

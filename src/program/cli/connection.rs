@@ -8,17 +8,17 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use tokio::net::TcpStream;
+use tradewind_client::api::{NO_ORCHESTRATOR_ADVICE, NodeStatus, OrchestratorClient};
+use tradewind_client::clusters::Clusters;
+use tradewind_client::credential::{CommandCredential, local_operator};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::{Http, check_url};
+use tradewind_client::output::Format;
 use tradewind_identity::grant::Grant;
 use tradewind_model::ids::NodeId;
 
 use super::completion;
 use super::values::entries;
-use crate::console::client::{NO_ORCHESTRATOR_ADVICE, NodeStatus, OrchestratorClient};
-use crate::console::clusters::Clusters;
-use crate::console::credential::{CommandCredential, local_operator};
-use crate::console::failure::CommandFailure;
-use crate::console::http::{Http, check_url};
-use crate::console::output::Format;
 
 /// For commands that talk to an orchestrator only.
 #[derive(Clone, Debug, Args)]

@@ -27,6 +27,9 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
+use tradewind_client::runtime::wait_for;
 use tradewind_telemetry::logs;
 
 use self::access::{certificate, clusters, identity, keys, password, revoke, tokens};
@@ -37,9 +40,6 @@ use self::servers::{node, orchestrator, serve};
 use self::sources::{import, sync};
 use self::variables::Variables;
 use crate::build_info::RELEASE;
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
-use crate::console::runtime::wait_for;
 use crate::lab::{bench, demo};
 
 /// Runs the command line of this process.

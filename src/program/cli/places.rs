@@ -2,10 +2,10 @@
 //!
 //! A locality is a set of targets in one region that are about equally far from the node.
 
+use tradewind_client::output;
 use tradewind_rules::wire::explanation::PlaceEntry;
 
 use crate::cli::json::or_dash;
-use crate::console::output;
 
 /// Formats the localities (sets of nearby targets) of rules as a table after an empty line, or
 /// returns an empty string if there are none. The RULE column appears only if the rules come with

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, Command};
 use toml::{Table, Value};
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
 use tradewind_rules::schema::problems::did_you_mean;
 
 use super::syntax_hints::flag_meant;
-use crate::console::failure::CommandFailure;
 
 /// Inserts the settings of the file as flags after the name of the command. `is_set` reads an
 /// environment variable.

@@ -8,11 +8,11 @@
 use std::sync::OnceLock;
 
 use clap::Command;
+use tradewind_client::clusters::Clusters;
 use tradewind_model::ids::NodeId;
 use tradewind_model::text::suggested_command::{PROGRAM, SuggestedCommand};
 
 use super::connection::LOCAL_CLUSTER;
-use crate::console::clusters::Clusters;
 
 /// Stands for the unknown orchestrator of a node. A command fails until the user replaces it.
 const UNKNOWN_ORCHESTRATOR: &str = "URL";

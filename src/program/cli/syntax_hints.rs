@@ -6,9 +6,8 @@ use std::path::Path;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::text::suggested_command::SuggestedCommand;
-
-use crate::console::failure::CommandFailure;
 
 /// Synonyms for subcommands of `rule`, as `(synonym, subcommand)`.
 const RULE_SYNONYMS: [(&str, &str); 4] =

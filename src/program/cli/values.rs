@@ -3,11 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::net::sockets::all_interfaces;
 use tradewind_rules::schema::quantity::parse_duration;
-
-use crate::console::failure::CommandFailure;
 
 /// Reads the address of a listener: `ADDRESS:PORT`, `localhost:PORT`, or `:PORT` for all
 /// interfaces.

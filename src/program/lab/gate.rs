@@ -9,10 +9,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::runtime::{Signals, run_control};
 use tradewind_control::port::background;
 
-use crate::console::failure::CommandFailure;
-use crate::console::runtime::{Signals, run_control};
 use crate::lab::ports::accept;
 
 /// A TCP forwarder that can be paused.

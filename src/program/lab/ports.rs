@@ -8,9 +8,8 @@ use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::lock::Locked;
-
-use crate::console::failure::CommandFailure;
 
 /// Returns `N` distinct loopback addresses whose ports are not in use.
 pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], CommandFailure> {

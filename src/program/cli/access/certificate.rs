@@ -4,6 +4,10 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_client::api::{CertificateList, CertificateRow, OrchestratorClient};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
 use tradewind_model::ledger::certificate::Challenge;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_rules::schema::quantity::parse_duration;
@@ -11,9 +15,6 @@ use tradewind_rules::schema::quantity::parse_duration;
 use super::uploads::{self, PutArguments, RemoveArguments};
 use crate::cli::connection::FleetArguments;
 use crate::cli::suggestions::addressed;
-use crate::console::client::{CertificateList, CertificateRow, OrchestratorClient};
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {

@@ -5,6 +5,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_client::api::OrchestratorClient;
+use tradewind_client::clusters::{Clusters, SavedCluster};
+use tradewind_client::credential::GET_A_TOKEN;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::{Format, say};
+use tradewind_client::{output, token};
 use tradewind_identity::grant;
 use tradewind_identity::grant::{BadToken, Grant};
 use tradewind_identity::group_token::JoinToken;
@@ -13,12 +19,6 @@ use tradewind_platform::storage::text_file;
 
 use crate::cli::connection::{FleetArguments, LOCAL_CLUSTER, ORCHESTRATOR};
 use crate::cli::values::entries;
-use crate::console::client::OrchestratorClient;
-use crate::console::clusters::{Clusters, SavedCluster};
-use crate::console::credential::GET_A_TOKEN;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format, say};
-use crate::console::token;
 
 #[derive(Debug, Args)]
 pub(crate) struct LoginArguments {

@@ -1,14 +1,14 @@
 //! Node groups: the table of groups in `status`, and `forget --group`.
 
 use serde_json::json;
+use tradewind_client::api::{ForgottenGroup, OrchestratorClient};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_model::text::plural::plural;
 
 use crate::cli::connection::FleetArguments;
 use crate::cli::suggestions::addressed;
-use crate::console::client::{ForgottenGroup, OrchestratorClient};
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 pub(crate) fn table(groups: &[GroupRow]) -> String {
     let unless_none = |count: u32| if count == 0 { "-".to_owned() } else { count.to_string() };

@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use tradewind_client::api::{GroupTokenRequest, TokenRequest};
+use tradewind_client::credential::GET_A_TOKEN;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::{output, token};
 use tradewind_identity::grant::Grant;
 use tradewind_identity::group_token::JoinToken;
 use tradewind_model::moment::millis;
@@ -16,10 +20,6 @@ use tradewind_platform::storage::private_file;
 use super::groups;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::duration;
-use crate::console::client::{GroupTokenRequest, TokenRequest};
-use crate::console::credential::GET_A_TOKEN;
-use crate::console::failure::CommandFailure;
-use crate::console::{output, token};
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinTokenArguments {

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
+use tradewind_client::{local_data, output};
 use tradewind_orchestrator::offline_admin;
 
 use crate::cli::connection::FleetArguments;
-use crate::console::failure::CommandFailure;
-use crate::console::local_data;
-use crate::console::output::{self, say};
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -3,10 +3,9 @@
 use std::io::{IsTerminal, Write, stderr, stdin};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 use tradewind_platform::storage::text_file;
-
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 
 /// Prints `NAME:HASH`. Prompts for the password, or reads it from standard input.
 pub(crate) fn run(name: &str) -> Result<(), CommandFailure> {

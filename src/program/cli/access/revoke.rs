@@ -2,6 +2,9 @@
 
 use clap::Args;
 use serde_json::json;
+use tradewind_client::api::{Revoked, RevokedGroup, TokenRow};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_identity::token_record::TokenState;
 use tradewind_model::ids::NodeId;
@@ -12,9 +15,6 @@ use super::tokens;
 use super::uploads::exposure_warning;
 use crate::cli::connection::FleetArguments;
 use crate::cli::suggestions::addressed;
-use crate::console::client::{Revoked, RevokedGroup, TokenRow};
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 /// The advice for nodes that may not have applied `--drain`.
 const DRAIN_BY_ADDRESS: &str = "--drain only takes effect once a node reaches an orchestrator; to \

@@ -1,12 +1,12 @@
 //! `tradewind tokens`: lists the issued tokens. The orchestrator does not store their secrets.
 
 use serde_json::{Value, json};
+use tradewind_client::api::TokenRow;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 
 use crate::cli::connection::FleetArguments;
 use crate::cli::json::or_dash;
-use crate::console::client::TokenRow;
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 pub(crate) async fn list(client: &FleetArguments) -> Result<(), CommandFailure> {
     let tokens = client.connect().await?.tokens().await?;

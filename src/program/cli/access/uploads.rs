@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_client::api::{CertificateList, UploadRow};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 use tradewind_model::ledger::certificate::MANUAL_SOURCE;
 use tradewind_model::text::plural::plural;
 use tradewind_model::text::suggested_command::SuggestedCommand;
@@ -14,9 +17,6 @@ use tradewind_platform::tls::upload::CertificatePair;
 use tradewind_telemetry::clock::Clock;
 
 use crate::cli::connection::FleetArguments;
-use crate::console::client::{CertificateList, UploadRow};
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct PutArguments {

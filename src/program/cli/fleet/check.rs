@@ -5,6 +5,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_client::api::{FleetStatus, NodeStatus, OrchestratorClient};
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::read;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_model::text::plural::plural;
 use tradewind_monitor::fleet::node_state::{NodeState, Severity};
@@ -15,11 +21,6 @@ use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::cli::suggestions::addressed;
 use crate::cli::values::{duration, rule_id};
-use crate::console::client::{FleetStatus, NodeStatus, OrchestratorClient};
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::http::read;
-use crate::console::output::{self, Format, say};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How far back each poll of `--watch` reads the journal of problems.

@@ -3,12 +3,12 @@
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use tradewind_client::api::OrchestratorClient;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::{Http, read};
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
 
 use crate::cli::connection::ClientArguments;
-use crate::console::client::OrchestratorClient;
-use crate::console::failure::CommandFailure;
-use crate::console::http::{Http, read};
 
 pub(super) enum DocumentSource {
     Node(Box<Http>),

@@ -9,6 +9,10 @@ use std::time::Duration;
 use http::Method;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tradewind_client::api::{ClientWrite, FleetStatus, OrchestratorClient};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::{Http, read};
+use tradewind_client::output::{Format, say};
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::nodes::Drained;
 use tradewind_control::wire::fleet::region_drain::RegionStates;
@@ -26,10 +30,6 @@ use crate::cli::rules::apply::print_written;
 use crate::cli::rules::commit::{CommitOptions, Wait, commit};
 use crate::cli::rules::held_rules::HeldRules;
 use crate::cli::suggestions::addressed;
-use crate::console::client::{ClientWrite, FleetStatus, OrchestratorClient};
-use crate::console::failure::CommandFailure;
-use crate::console::http::{Http, read};
-use crate::console::output::{Format, say};
 
 /// How long to wait for the rule to become active on all nodes.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use http::{Method, StatusCode};
 use serde_json::Value;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::{Http, read};
+use tradewind_client::output;
+use tradewind_client::output::say;
+use tradewind_client::propagation::span;
 use tradewind_rules::wire::explanation::PlaceEntry;
 
 use crate::cli::connection::ClientArguments;
 use crate::cli::json::{list, word};
 use crate::cli::places;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::http::{Http, read};
-use crate::console::output::{self, say};
-use crate::console::propagation::span;
 
 pub(crate) async fn latency(
     name: Option<&str>,

@@ -1,11 +1,11 @@
 //! The text output of `status --node`: the state and the problems of one node.
 
+use tradewind_client::output;
+use tradewind_client::propagation::span;
 use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::text::plural::plural;
 
 use crate::cli::suggestions::addressed;
-use crate::console::output;
-use crate::console::propagation::span;
 
 pub(super) fn text(status: &StatusDocument) -> String {
     let facts = [

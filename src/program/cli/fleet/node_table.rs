@@ -1,13 +1,13 @@
 //! The nodes in `status`, as a table and as JSON.
 
 use serde_json::{Value, json};
+use tradewind_client::api::{NodeStatus, Report};
+use tradewind_client::output;
+use tradewind_client::propagation::{ago, span};
 use tradewind_monitor::fleet::node_state::NodeState;
 use tradewind_monitor::fleet::node_state::NodeState::{Draining, Gone, Live, ShutDown, Silent};
 
 use crate::cli::suggestions::addressed;
-use crate::console::client::{NodeStatus, Report};
-use crate::console::output;
-use crate::console::propagation::{ago, span};
 
 /// A report younger than this is shown as `now`. Nodes report once a second.
 const JUST_NOW_MS: u64 = 2_500;

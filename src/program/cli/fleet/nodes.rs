@@ -3,6 +3,9 @@
 use clap::Args;
 use http::Method;
 use serde_json::json;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::{Http, read};
+use tradewind_client::output;
 use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 
@@ -10,9 +13,6 @@ use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
 use crate::cli::suggestions::addressed;
-use crate::console::failure::CommandFailure;
-use crate::console::http::{Http, read};
-use crate::console::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArguments {

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 use tradewind_control::wire::fleet::document::problems::Silence;
 use tradewind_control::wire::paging::SilenceScope;
 
@@ -11,8 +13,6 @@ use crate::cli::author::default_author;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::duration;
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SilenceCommand {

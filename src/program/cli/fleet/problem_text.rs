@@ -1,11 +1,11 @@
 //! Formats problems for `check` and `status`. Text from nodes and rules cannot inject line breaks.
 
 use serde_json::Value;
+use tradewind_client::escape::one_line;
+use tradewind_client::output::time;
 use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
 
 use crate::cli::suggestions::addressed;
-use crate::console::escape::one_line;
-use crate::console::output::time;
 
 /// Formats a problem, with its next step and its silence on further lines.
 pub(super) fn problem_line(problem: &ProblemEntry) -> String {

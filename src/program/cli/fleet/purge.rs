@@ -3,6 +3,8 @@
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 use tradewind_control::wire::purges::request::PurgeFields;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::quantity::parse_duration;
@@ -10,8 +12,6 @@ use tradewind_rules::schema::quantity::parse_duration;
 use crate::cli::author::default_author;
 use crate::cli::connection::ClientArguments;
 use crate::cli::json::word;
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 /// The advice for a purge that fails at the orchestrator.
 const PURGE_AT_NODE_ADVICE: &str =

@@ -2,6 +2,12 @@
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_client::api::FleetStatus;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::read;
+use tradewind_client::output;
+use tradewind_client::propagation::{propagation_json, propagation_text};
 use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::protocol::follow::FeedState;
 
@@ -12,12 +18,6 @@ use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments};
 use crate::cli::suggestions::addressed;
-use crate::console::client::FleetStatus;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::http::read;
-use crate::console::output;
-use crate::console::propagation::{propagation_json, propagation_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {

@@ -3,14 +3,15 @@
 use clap::Args;
 use serde_json::Value;
 use tokio::sync::mpsc;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::Format;
 use tradewind_model::network::Network;
 
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::cli::json::{encode, word};
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub(crate) struct TapArguments {

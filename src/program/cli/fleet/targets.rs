@@ -3,6 +3,10 @@
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::read;
+use tradewind_client::output;
+use tradewind_client::propagation::span;
 use tradewind_control::wire::fleet::document::traffic::TargetEntry;
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection, MAX_LIMIT};
 use tradewind_model::text::plural::plural;
@@ -14,10 +18,6 @@ use super::document::DocumentSource;
 use super::stats::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
-use crate::console::failure::CommandFailure;
-use crate::console::http::read;
-use crate::console::output;
-use crate::console::propagation::span;
 
 /// The dashboard's names for two target states, as `(alias, state)`.
 const STATE_ALIASES: [(&str, TargetStateKind); 2] =

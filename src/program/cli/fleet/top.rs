@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::read;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::traffic::{TargetEntry, TrafficStats};
 use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
@@ -14,10 +19,6 @@ use super::document::DocumentSource;
 use super::stats::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::http::read;
-use crate::console::output::{self, Format, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct TopArguments {

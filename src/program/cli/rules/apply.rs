@@ -3,6 +3,12 @@
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderName, Method};
 use serde_json::{Map, Value, json};
+use tradewind_client::api::{ClientWrite, OrchestratorClient};
+use tradewind_client::confirm::confirm;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::Http;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
 use tradewind_model::rule::Action;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
@@ -15,11 +21,6 @@ use super::rule_files::{ParsedFiles, is_export, warn};
 use super::site_effects::SiteEffects;
 use super::{forbidden_targets, never_matching, other_writers, rule_folders, traffic_shares};
 use crate::cli::suggestions::addressed;
-use crate::console::client::{ClientWrite, OrchestratorClient};
-use crate::console::confirm::confirm;
-use crate::console::failure::CommandFailure;
-use crate::console::http::Http;
-use crate::console::output::{self, Format, say};
 
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), CommandFailure> {
     let ParsedFiles { mut rules, folders, .. } = arguments.what.rules().await?;

@@ -5,6 +5,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_client::api::{
+    AppliedCommit, AwaitedRules, ClientWrite, OrchestratorClient, Propagation, Staging, Started,
+};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
+use tradewind_client::propagation::{propagation_json, propagation_text};
 use tradewind_model::moment::millis;
 use tradewind_model::text::plural::plural;
 use tradewind_replication::commits::write::Outcome;
@@ -12,12 +19,6 @@ use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;
 use crate::cli::suggestions::addressed;
-use crate::console::client::{
-    AppliedCommit, AwaitedRules, ClientWrite, OrchestratorClient, Propagation, Staging, Started,
-};
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format, say};
-use crate::console::propagation::{propagation_json, propagation_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArguments {

@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use http::Method;
 use serde_json::{Map, Value};
+use tradewind_client::api::ClientWrite;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::Http;
 use tradewind_model::ids::RuleId;
 use tradewind_rules::wire::version::RuleVersion;
 
@@ -15,9 +18,6 @@ use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::cli::values::rule_id;
-use crate::console::client::ClientWrite;
-use crate::console::failure::CommandFailure;
-use crate::console::http::Http;
 
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArguments {

@@ -6,6 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_client::api::ClientWrite;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
+use tradewind_client::yaml_diff::changed_lines;
 use tradewind_control::wire::rules::safety::write_check::check_write;
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::plural::plural;
@@ -17,15 +23,11 @@ use tradewind_rules::wire::version::RuleVersion;
 use tradewind_rules::wire::yaml::to_yaml;
 
 use super::held_rules::HeldRules;
-use super::other_writers;
 use super::rule_files::{ParsedFiles, RulePaths};
-use super::{lost_protection, never_matching, rule_files, rule_folders, traffic_shares};
+use super::{
+    lost_protection, never_matching, other_writers, rule_files, rule_folders, traffic_shares,
+};
 use crate::cli::connection::ClientArguments;
-use crate::console::client::ClientWrite;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format, say};
-use crate::console::yaml_diff::changed_lines;
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArguments {

@@ -4,6 +4,11 @@
 //! text.
 
 use serde_json::Value;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::read;
+use tradewind_client::output;
+use tradewind_client::output::Format;
 use tradewind_control::wire::peer::json::RejectedJson;
 use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::reports::relay_problem::RelayName;
@@ -18,10 +23,6 @@ use super::pools;
 use crate::cli::json::{encode, or_dash};
 use crate::cli::places;
 use crate::cli::suggestions::addressed;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::http::read;
-use crate::console::output::{self, Format};
 
 /// How many non-matching rules, and how many rejected rules, an explanation lists at most.
 const MAX_NAMED: usize = 5;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use tradewind_client::api::OrchestratorClient;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::rule::Target;
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_rules::wire::document::ParsedRule;
 
 use crate::cli::suggestions::addressed;
-use crate::console::client::OrchestratorClient;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
 
 /// Nodes report such targets in their next traffic summary, which is due within a second.
 const REPORT_DELAY: Duration = Duration::from_millis(1_500);

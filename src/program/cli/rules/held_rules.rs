@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::Value;
+use tradewind_client::api::{ClientWrite, FetchedRule, OrchestratorClient};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::Http;
 use tradewind_control::wire::rules::maintenance;
 use tradewind_control::wire::rules::safety::write_check::{ExistingRules, Hosts, Sort};
 use tradewind_model::ids::RuleId;
@@ -19,9 +22,6 @@ use super::other_writers::SyncPrefixes;
 use super::rule_files;
 use super::site_effects::SiteEffects;
 use crate::cli::connection::ClientArguments;
-use crate::console::client::{ClientWrite, FetchedRule, OrchestratorClient};
-use crate::console::failure::CommandFailure;
-use crate::console::http::Http;
 
 /// The rules of an orchestrator or a node.
 #[derive(Default)]

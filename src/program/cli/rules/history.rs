@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_client::api::{ClientWrite, FetchedRule, ListedCommit, OrchestratorClient};
+use tradewind_client::confirm::{ask, can_ask};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 use tradewind_control::wire::fleet::document::changes::VersionChange;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::HISTORY;
@@ -20,10 +24,6 @@ use super::other_writers::SyncPrefixes;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
-use crate::console::client::{ClientWrite, FetchedRule, ListedCommit, OrchestratorClient};
-use crate::console::confirm::{ask, can_ask};
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 /// Runs `tradewind rule history RULE`, which lists the versions of one rule.
 pub(super) async fn show(

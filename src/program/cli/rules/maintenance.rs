@@ -8,6 +8,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tradewind_client::api::{ClientWrite, FetchedRule, OrchestratorClient};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::Format;
 use tradewind_control::wire::rules::maintenance::{self, EVERY_HOST, same_host};
 use tradewind_identity::host_expression::matches_any;
 use tradewind_identity::hosts::overlap;
@@ -23,9 +27,6 @@ use super::commit::{CommitOptions, Wait, commit};
 use crate::cli::author::NoteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values;
-use crate::console::client::{ClientWrite, FetchedRule, OrchestratorClient};
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MaintenanceCommand {

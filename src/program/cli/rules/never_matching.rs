@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tradewind_client::api::OrchestratorClient;
+use tradewind_client::failure::CommandFailure;
 use tradewind_matching::shadowing::Shadowing;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
@@ -10,9 +12,6 @@ use tradewind_model::text::plural::plural;
 use tradewind_replication::protection::loss::{UNENFORCED_REMEDY, unenforced_protection};
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 use tradewind_rules::wire::version::RuleVersion;
-
-use crate::console::client::OrchestratorClient;
-use crate::console::failure::CommandFailure;
 
 /// The id, the data and, if known, the creation time of an existing rule.
 pub(super) type ExistingRule<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);

@@ -6,6 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use tradewind_client::api::OrchestratorClient;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 use tradewind_control::wire::sync_source::{MARKER_HOSTS, owned_prefix};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::Marker;
@@ -14,9 +17,6 @@ use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::document::{EXPECTED_VERSION, ParsedRule};
 
 use super::held_rules::HeldRules;
-use crate::console::client::OrchestratorClient;
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 /// The versions that rules must still have when they are written.
 pub(super) type Preconditions = BTreeMap<RuleId, u64>;

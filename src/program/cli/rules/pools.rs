@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_client::api::FetchedRule;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::Format;
 use tradewind_matching::pools::Pools;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::pool::{PoolEntry, UsedPools};
@@ -12,10 +17,6 @@ use tradewind_rules::wire::pools::{PoolTarget, pool_targets};
 use tradewind_rules::wire::version::RuleVersion;
 
 use crate::cli::json::{or_dash, word};
-use crate::console::client::FetchedRule;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format};
 
 /// Returns the targets that a rule gets from the pools that it uses. For a rule that fills a pool,
 /// returns all targets of that pool.

@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_client::api::{RecoverRequest, Recovery, position};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::{Format, say};
+use tradewind_client::{output, token};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::text::plural::plural;
@@ -18,10 +22,6 @@ use super::other_writers::SyncPrefixes;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::suggestions::addressed;
-use crate::console::client::{RecoverRequest, Recovery, position};
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format, say};
-use crate::console::token;
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArguments {

@@ -8,6 +8,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
+use tradewind_client::api::{ClientWrite, FetchedRule, RuleChangedSince};
+use tradewind_client::confirm::confirm;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
 use tradewind_control::wire::rules::maintenance;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_rules::wire::version::RuleVersion;
@@ -19,10 +24,6 @@ use super::other_writers::SyncPrefixes;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
-use crate::console::client::{ClientWrite, FetchedRule, RuleChangedSince};
-use crate::console::confirm::confirm;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format, say};
 
 /// `tradewind rollback REVISION`.
 #[derive(Debug, Args)]

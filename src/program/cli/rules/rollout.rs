@@ -2,15 +2,15 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tradewind_client::api::RolloutStatus;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
 
 use super::rollout_stats::{rollout_json, stats_rows};
 use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
 use crate::cli::suggestions::addressed;
-use crate::console::client::RolloutStatus;
-use crate::console::failure::CommandFailure;
-use crate::console::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolloutCommand {

@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tradewind_client::api::OrchestratorClient;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::{Format, say};
 use tradewind_model::rule::rollout::RolloutState;
 use tradewind_model::text::plural::plural;
 
 use super::rollout_stats::rollout_json;
 use crate::cli::suggestions::addressed;
-use crate::console::client::OrchestratorClient;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{Format, say};
 
 /// Polls until a rollout has ended. Returns its last state as JSON, and an error unless it has
 /// completed.

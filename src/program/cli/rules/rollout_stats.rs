@@ -2,9 +2,8 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use tradewind_client::api::{RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus};
 use tradewind_model::reports::traffic::share;
-
-use crate::console::client::{RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus};
 
 /// The request counts and latencies of the nodes that run one version, over one period.
 #[derive(Serialize)]

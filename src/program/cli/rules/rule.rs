@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use tradewind_client::api::{ClientWrite, FetchedRule, of_later_release};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::{Format, say};
 use tradewind_matching::table::{Route, Table};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
@@ -24,9 +28,6 @@ use crate::cli::author::WriteArguments;
 use crate::cli::connection::{ClientArguments, FleetArguments};
 use crate::cli::json::list;
 use crate::cli::values::rule_id;
-use crate::console::client::{ClientWrite, FetchedRule, of_later_release};
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format, say};
 
 pub(crate) async fn run(command: &RuleCommand) -> Result<(), CommandFailure> {
     match command {

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_platform::storage::text_file;
@@ -20,8 +22,6 @@ use tradewind_rules::wire::version::RuleVersion;
 use tradewind_rules::wire::warnings::warnings;
 
 use super::rule_folders::RuleFolder;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct RulePaths {

@@ -7,12 +7,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tradewind_client::api::ClientWrite;
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
 use tradewind_rules::wire::document::defined_ids;
-
-use crate::console::client::ClientWrite;
-use crate::console::failure::CommandFailure;
 
 /// The largest file with another extension that is searched for rules, in bytes.
 const MAX_OTHER_FILE_BYTES: u64 = 16 << 20;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_client::output::{Format, say};
 use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::plural::plural;
@@ -11,7 +12,6 @@ use tradewind_replication::protection::scope::{Scope, SiteIndex};
 use tradewind_rules::wire::version::RuleVersion;
 
 use crate::cli::suggestions::addressed;
-use crate::console::output::{Format, say};
 
 /// The maximum number of hosts, and of rules, that are listed for a site.
 const MAX_NAMED: usize = 5;

@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_client::api::{FetchedRule, OrchestratorClient};
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::Format;
 use tradewind_control::wire::fleet::protection::SiteSummary;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
@@ -13,10 +18,6 @@ use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined}
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::pools;
-use crate::console::client::{FetchedRule, OrchestratorClient};
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format};
 
 pub(super) async fn show_effective(
     client: &OrchestratorClient,

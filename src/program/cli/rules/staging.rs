@@ -1,12 +1,11 @@
 //! The flags for staged rollouts, such as `--rollout`, `--stages` and `--now`.
 
 use clap::Args;
+use tradewind_client::api::Staging;
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::rule::rollout::Stage;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::rollout_proto::read_unclear;
-
-use crate::console::client::Staging;
-use crate::console::failure::CommandFailure;
 
 /// For `apply`.
 #[derive(Debug, Args)]

@@ -3,6 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::say;
 use tradewind_control::wire::rules::readiness::check_health_checks;
 use tradewind_control::wire::rules::safety::facts::SafetyFacts;
 use tradewind_control::wire::rules::safety::hazard::{HazardKind, hazards};
@@ -16,9 +20,6 @@ use tradewind_rules::wire::document::ParsedRule;
 use tradewind_rules::wire::version::RuleVersion;
 
 use super::rule_files::{RulePaths, is_export, read_to_validate, warn};
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, say};
 
 pub(crate) fn validate(paths: &RulePaths) -> Result<(), CommandFailure> {
     let (rules, mut errors) = read_to_validate(paths)?;

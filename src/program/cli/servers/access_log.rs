@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use tradewind_client::failure::CommandFailure;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_telemetry::access_log::{AccessLog, LogSelection};
-
-use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct AccessLogArguments {

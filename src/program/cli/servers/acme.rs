@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use clap::Args;
+use tradewind_client::failure::CommandFailure;
 use tradewind_orchestrator::AcmeSettings;
 use tradewind_platform::http_client::dialer::HttpDialer;
 use tradewind_platform::storage::text_file;
-
-use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct AcmeArguments {

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::runtime::wait_for;
 use tradewind_node::join_token::JoinTokenSource;
 use tradewind_node::joining::admission;
 use tradewind_node::joining::admission::{JoinFlags, NodeAdmission};
@@ -10,8 +12,6 @@ use tradewind_node::joining::error::JoinError;
 
 use super::node_arguments::NodeArguments;
 use crate::cli::values::entries;
-use crate::console::failure::CommandFailure;
-use crate::console::runtime::wait_for;
 
 /// Decides with which identity the node starts. Returns `None` in a fleet without a CA.
 pub(super) fn admission(

@@ -16,9 +16,8 @@ pub(super) mod traces;
 pub(super) mod traffic;
 mod validation;
 
+use tradewind_client::failure::CommandFailure;
 use tradewind_platform::net::sockets::InheritedSockets;
-
-use crate::console::failure::CommandFailure;
 
 /// Takes the sockets that a service manager has passed to this process.
 fn inherited_sockets() -> Result<InheritedSockets, CommandFailure> {

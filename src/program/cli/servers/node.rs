@@ -9,6 +9,9 @@ use std::time::Duration;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::runtime::{Command, Signals, control_runtime, wait_for};
+use tradewind_client::token;
 use tradewind_control::port::background;
 use tradewind_identity::name::Identity;
 use tradewind_model::ids::{NodeId, PeerAddr};
@@ -36,9 +39,6 @@ use super::traffic::{networks, parse_each};
 use super::{inherited_sockets, joining, validation};
 use crate::build_info::{RELEASE, begin_server_log};
 use crate::cli::values::entries;
-use crate::console::failure::CommandFailure;
-use crate::console::runtime::{Command, Signals, control_runtime, wait_for};
-use crate::console::token;
 use crate::lab::distances::SimulatedDistances;
 
 pub(crate) fn run(arguments: NodeArguments) -> Result<(), CommandFailure> {

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use tradewind_client::failure::CommandFailure;
 use tradewind_orchestrator::Webhook;
 use tradewind_orchestrator::on_call::message::MessageFormat;
 use tradewind_platform::http_client::dialer::HttpDialer;
 use tradewind_platform::http_client::service_url::ServiceUrl;
 
 use crate::cli::values::duration;
-use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct NotifyArguments {

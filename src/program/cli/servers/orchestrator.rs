@@ -3,6 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
+use tradewind_client::runtime::{Signals, run_control, wait_for};
+use tradewind_client::{local_data, token};
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, offline_admin};
 use tradewind_platform::net::sockets::all_interfaces;
 use tradewind_platform::os::service;
@@ -12,10 +16,6 @@ use super::token_secrets::reconciler::TokenReconciler;
 use super::{inherited_sockets, validation};
 use crate::build_info::{begin_server_log, local_orchestrator};
 use crate::cli::rules::recovery;
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
-use crate::console::runtime::{Signals, run_control, wait_for};
-use crate::console::{local_data, token};
 
 pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), CommandFailure> {
     if let Some(command) = arguments.command {

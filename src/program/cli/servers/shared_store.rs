@@ -3,12 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
+use tradewind_client::token;
 use tradewind_orchestrator::etcd::address::EtcdOptions;
 use tradewind_orchestrator::offline_admin;
-
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
-use crate::console::token;
 
 /// How to authenticate to etcd.
 #[derive(Debug, Args)]

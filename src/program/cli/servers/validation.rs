@@ -3,18 +3,16 @@
 //! Settings are not validated here. A start and `--check` build the same options, and pass them to
 //! the same checks, so a new check belongs to the options of the node or the orchestrator.
 
-use std::fs;
-use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use std::{fs, io};
 
 use rustix::fs::{Access, access};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 use tradewind_node::NodeOptions;
 use tradewind_orchestrator::OrchestratorOptions;
 use tradewind_platform::net::sockets::all_interfaces;
-
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 
 /// Checks the directories and the ports of the servers in one process, and reports success. Needs a
 /// runtime.

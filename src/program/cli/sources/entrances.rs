@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use tradewind_client::failure::CommandFailure;
 use tradewind_import::choices::{Choices, NodePort};
 use tradewind_model::rule::ports::{DEFAULT_PORT, PORT_NAME_FORM, is_port_name};
-
-use crate::console::failure::CommandFailure;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraefikEntrances {

@@ -5,6 +5,10 @@ use std::path::Path;
 
 use clap::Args;
 use serde_json::Value;
+use tradewind_client::escape::one_line;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output;
+use tradewind_client::output::Format;
 use tradewind_import::choices::NodePort;
 use tradewind_import::documents::Documents;
 use tradewind_import::host::ConfigHost;
@@ -12,13 +16,10 @@ use tradewind_import::translation::Import;
 use tradewind_platform::storage::text_file;
 use tradewind_rules::wire::lines::problems_of_file;
 use tradewind_rules::wire::other_proxies::OtherProxy;
+use tradewind_sync::disk::{LocalMachine, files_below};
 
 use super::entrances::{KubernetesEntrances, TraefikEntrances, mapped_tcp_service, unambiguous};
 use crate::cli::rules::rule_files::of_other_proxy;
-use crate::console::escape::one_line;
-use crate::console::failure::CommandFailure;
-use crate::console::output::{self, Format};
-use crate::sync::disk::{LocalMachine, files_below};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {

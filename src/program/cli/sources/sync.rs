@@ -4,10 +4,19 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::runtime::Signals;
 use tradewind_import::choices::Choices;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::sync_source::HEARTBEAT_TIMEOUTS;
 use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_sync::docker::daemon::Docker;
+use tradewind_sync::docker::files::TraefikFiles;
+use tradewind_sync::heartbeats::HeartbeatSender;
+use tradewind_sync::kubernetes::Kubernetes;
+use tradewind_sync::node_writer::NodeWriter;
+use tradewind_sync::predecessors::PredecessorPods;
+use tradewind_sync::prefix::{PrefixClaim, PrefixWriter, SourceIdentity};
 use tradewind_telemetry::logs;
 
 use super::entrances::{KubernetesEntrances, TraefikEntrances};
@@ -15,15 +24,6 @@ use super::sync_ingress::IngressArguments;
 use super::sync_pools::PoolArguments;
 use crate::cli::author::{WriteArguments, headers};
 use crate::cli::connection::FleetArguments;
-use crate::console::failure::CommandFailure;
-use crate::console::runtime::Signals;
-use crate::sync::docker::daemon::Docker;
-use crate::sync::docker::files::TraefikFiles;
-use crate::sync::heartbeats::HeartbeatSender;
-use crate::sync::kubernetes::Kubernetes;
-use crate::sync::node_writer::NodeWriter;
-use crate::sync::predecessors::PredecessorPods;
-use crate::sync::prefix::{PrefixClaim, PrefixWriter, SourceIdentity};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SyncCommand {

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use tradewind_import::placement::{TargetPlacement, ZoneScope};
+use tradewind_sync::kubernetes::gateway_services::{GatewayServices, PortRange, Template};
+use tradewind_sync::kubernetes::{Publish, PublishedAddress, SyncTasks};
 
 use super::entrances::object_name;
-use crate::sync::kubernetes::gateway_services::{GatewayServices, PortRange, Template};
-use crate::sync::kubernetes::{Publish, PublishedAddress, SyncTasks};
 
 #[derive(Debug, Args)]
 pub(crate) struct IngressArguments {

@@ -1,12 +1,11 @@
 //! The flags of `sync` for one service in several clusters: `--pools`, `--region`, `--via` and `--node`.
 
 use clap::Args;
+use tradewind_client::http::check_url;
 use tradewind_import::placement::TargetPlacement;
 use tradewind_model::limits::LABEL_BYTES;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_rules::schema::text;
-
-use crate::console::http::check_url;
 
 #[derive(Debug, Args)]
 pub(crate) struct PoolArguments {

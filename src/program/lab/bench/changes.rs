@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 
 use super::machine::{load, stolen};
 use super::origin;
@@ -23,8 +25,6 @@ use super::peers::{RunningProxy, rule};
 use super::push::Operator;
 use super::statistics::{MedianRange, pooled, quantile};
 use super::websockets::HeldWebSockets;
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 use crate::lab::load::{
     AnyError, Arrivals, LoadClient, LoadClientPool, LoadProfile, RequestSet, request,
 };

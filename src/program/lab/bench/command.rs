@@ -3,6 +3,9 @@
 use std::net::SocketAddr;
 
 use clap::Subcommand;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
+use tradewind_client::runtime::run_control;
 use tradewind_platform::os;
 use tradewind_telemetry::logs;
 
@@ -15,9 +18,6 @@ use super::soak::{self, SoakArguments};
 use super::updates::{self, UpdatesArguments};
 use super::{fleet, origin, proxy, push};
 use crate::build_info::unoptimised_warning;
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
-use crate::console::runtime::run_control;
 use crate::lab::load::AnyError;
 
 #[derive(Debug, Subcommand)]

@@ -11,12 +11,12 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
+use tradewind_client::output::say;
 
 use super::certificate::{BenchCertificate, NAME};
 use super::machine::on_first_cpu;
 use super::peers::{Description, RunningProxy, rule};
 use super::site::browsers::Browsers;
-use crate::console::output::say;
 use crate::lab::load::{AnyError, LoadClientPool, LoadProfile, LoadResults, RequestSet, request};
 
 /// What is measured.

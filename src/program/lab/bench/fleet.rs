@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
+use tradewind_client::api::{ClientWrite, OrchestratorClient};
+use tradewind_client::output::say;
 use tradewind_orchestrator::Orchestrator;
 
 use super::followers::SimulatedFleet;
@@ -15,8 +17,6 @@ use super::peers;
 use super::push::apply_all;
 use super::statistics::median;
 use crate::build_info::local_orchestrator;
-use crate::console::client::{ClientWrite, OrchestratorClient};
-use crate::console::output::say;
 use crate::lab::load::AnyError;
 
 pub(super) async fn run(

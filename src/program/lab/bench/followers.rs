@@ -392,12 +392,12 @@ const MESSAGE_BYTES: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_client::api::{OrchestratorClient, TokenRequest};
     use tradewind_node::join_token::JoinTokenSource;
     use tradewind_node::joining::admission::{JoinFlags, NodeAdmission, decide};
     use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
 
     use super::*;
-    use crate::console::client::{OrchestratorClient, TokenRequest};
 
     /// A node may not say that it is another one, whatever its certificate is good for otherwise.
     #[tokio::test(flavor = "multi_thread")]

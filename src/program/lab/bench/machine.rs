@@ -2,9 +2,9 @@
 //! origin another, so that they never compete.
 
 use tokio::runtime::Handle;
+use tradewind_client::output::say;
 use tradewind_platform::os;
 
-use crate::console::output::say;
 use crate::lab::load::AnyError;
 
 /// The load average of the last minute, where the system reports it.

@@ -18,12 +18,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
+use tradewind_client::runtime::{Signals, control_runtime};
 use tradewind_control::port::background;
 use tradewind_platform::os;
 
 use super::process::Process;
 use super::site::content::PAGE_VIEW;
-use crate::console::runtime::{Signals, control_runtime};
 use crate::lab::load::{AnyError, LoadClientPool, RequestSet, field, read_head};
 use crate::lab::ports::accept;
 

@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use tokio::time::interval;
+use tradewind_client::api::{ClientWrite, OrchestratorClient};
+use tradewind_client::http::Http;
+use tradewind_client::output::say;
+use tradewind_client::runtime::Signals;
 
 use super::followers::{SimulatedFleet, TARGETS_PER_RULE, TrafficShape, region_name};
 use super::process::Process;
 use super::push::apply_all;
 use super::statistics::quantile;
-use crate::console::client::{ClientWrite, OrchestratorClient};
-use crate::console::http::Http;
-use crate::console::output::say;
-use crate::console::runtime::Signals;
 use crate::lab::load::{AnyError, LoadClientPool, RequestSet};
 use crate::lab::ports::free_ports;
 

@@ -21,12 +21,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde::Deserialize;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 use tradewind_platform::storage::text_file;
 
 use super::certificate::BenchCertificate;
 use super::process::Process;
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 use crate::lab::load::AnyError;
 use crate::lab::ports::free_ports;
 

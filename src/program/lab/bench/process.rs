@@ -5,9 +5,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use tradewind_client::failure::CommandFailure;
 use tradewind_platform::os;
 
-use crate::console::failure::CommandFailure;
 use crate::lab::load::{AnyError, LoadClientPool};
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);

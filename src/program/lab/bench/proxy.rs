@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
+use tradewind_client::output::say;
 
 use super::contenders::{self, Contender, ContenderSetup, Work};
 use super::machine::{load, runtime_on_last_cpu};
@@ -19,7 +20,6 @@ use super::proxy_arguments::ProxyArguments;
 use super::rounds::{self, ProxySeries, RoundsPlan};
 use super::site::browsers::Transfer;
 use super::site::content;
-use crate::console::output::say;
 use crate::lab::load::{AnyError, Arrivals, LoadProfile};
 
 pub(super) async fn run(arguments: &ProxyArguments, directory: &Path) -> Result<(), AnyError> {

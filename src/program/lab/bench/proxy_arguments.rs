@@ -4,10 +4,10 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use tradewind_client::failure::CommandFailure;
 
 use super::contenders::Work;
 use super::peers::{Description, KNOWN};
-use crate::console::failure::CommandFailure;
 use crate::lab::load::AnyError;
 
 const CONNECTIONS: usize = 64;

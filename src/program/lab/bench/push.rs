@@ -10,14 +10,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
+use tradewind_client::api::{ClientWrite, OrchestratorClient};
+use tradewind_client::output::say;
 use tradewind_orchestrator::Orchestrator;
 
 use super::machine::load;
 use super::peers::RunningProxy;
 use super::statistics::quantile;
 use crate::build_info::local_orchestrator;
-use crate::console::client::{ClientWrite, OrchestratorClient};
-use crate::console::output::say;
 use crate::lab::load::{self as http, AnyError, LoadClientPool, RequestSet, request};
 
 /// Measures `pushes` pushes for each rule count in `rules`.

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
+use tradewind_client::output::say;
 
 use super::contenders::Contender;
 use super::statistics::{MedianRange, pooled, quantile};
-use crate::console::output::say;
 use crate::lab::load::{AnyError, Arrivals, LoadProfile, LoadResults};
 
 pub(super) struct RoundsPlan {

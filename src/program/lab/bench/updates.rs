@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::json;
 use tokio::task::JoinSet;
+use tradewind_client::api::{ClientWrite, OrchestratorClient};
+use tradewind_client::output::say;
 
 use super::machine::load;
 use super::peers::RunningProxy;
 use super::process::Process;
 use super::push::apply_all;
-use crate::console::client::{ClientWrite, OrchestratorClient};
-use crate::console::output::say;
 use crate::lab::gate::TcpGate;
 use crate::lab::load::{self as http, AnyError, request};
 use crate::lab::ports::free_ports;

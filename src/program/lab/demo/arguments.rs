@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
+use tradewind_client::output::Format;
 use tradewind_rules::schema::quantity::parse_duration;
-
-use crate::console::output::Format;
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoArguments {

@@ -5,6 +5,13 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use serde_json::Value;
+use tradewind_client::api::{ClientWrite, OrchestratorClient};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::http::Http;
+use tradewind_client::output;
+use tradewind_client::output::say;
+use tradewind_client::propagation::propagation_text;
+use tradewind_client::runtime::{Signals, control_runtime, wait_for};
 use tradewind_control::port::background;
 use tradewind_telemetry::logs;
 
@@ -13,12 +20,6 @@ use super::fleet::DemoFleet;
 use super::layout::DemoAddresses;
 use super::{control, load, target};
 use crate::build_info::unoptimised_warning;
-use crate::console::client::{ClientWrite, OrchestratorClient};
-use crate::console::failure::CommandFailure;
-use crate::console::http::Http;
-use crate::console::output::{self, say};
-use crate::console::propagation::propagation_text;
-use crate::console::runtime::{Signals, control_runtime, wait_for};
 use crate::lab::gate;
 
 pub(crate) fn run(arguments: DemoArguments) -> Result<(), CommandFailure> {

@@ -10,12 +10,12 @@ use axum::{Json, Router};
 use http::StatusCode;
 use serde_json::json;
 use tokio::net::TcpListener;
+use tradewind_client::failure::CommandFailure;
 use tradewind_control::port::access::{PortAccess, refused};
 use tradewind_control::port::token::PortAuthenticator;
 
 use super::arguments::DemoCommand;
 use super::fleet::DemoFleet;
-use crate::console::failure::CommandFailure;
 
 pub(super) async fn serve(at: SocketAddr, fleet: DemoFleet) -> Result<(), CommandFailure> {
     let listener = TcpListener::bind(at)

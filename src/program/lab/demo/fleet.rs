@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
+use tradewind_client::api::{ClientWrite, OrchestratorClient, Propagation};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 use tradewind_model::ids::NodeId;
 use tradewind_node::{Node, NodeOptions, TrafficOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
@@ -25,9 +28,6 @@ use super::links::SimulatedLinks;
 use super::load::NodeTally;
 use super::target::DemoTarget;
 use crate::build_info::{RELEASE, local_orchestrator};
-use crate::console::client::{ClientWrite, OrchestratorClient, Propagation};
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 use crate::lab::gate::TcpGate;
 
 /// A shared handle to the demo's fleet.

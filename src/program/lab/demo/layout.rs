@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tradewind_client::failure::CommandFailure;
+
 use super::clients::READY_PATH;
-use crate::console::failure::CommandFailure;
 use crate::lab::distances::SimulatedDistances;
 use crate::lab::ports::free_ports;
 

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::runtime::{Signals, run_control};
 use tradewind_control::port::background;
 use tradewind_model::lock::Locked;
 use tradewind_telemetry::logs;
 
 use super::target::TARGET_HEADER;
-use crate::console::failure::CommandFailure;
-use crate::console::runtime::{Signals, run_control};
 use crate::lab::load::{
     AnyError, Arrivals, LoadClientPool, LoadProfile, RESPONSE_TIMEOUT, RequestSet,
 };

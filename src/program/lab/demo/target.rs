@@ -16,12 +16,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::runtime::{Signals, run_control};
 use tradewind_control::port::background;
 use tradewind_platform::os;
 use tradewind_telemetry::logs;
 
-use crate::console::failure::CommandFailure;
-use crate::console::runtime::{Signals, run_control};
 use crate::lab::ports::accept;
 
 /// A demo target, which runs until the process ends.

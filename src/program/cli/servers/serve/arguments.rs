@@ -4,6 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Args;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::local_data;
 use tradewind_model::ids::NodeId;
 use tradewind_node::NodeOptions;
 use tradewind_node::lifecycle::shutdown::DrainPace;
@@ -17,8 +19,6 @@ use crate::cli::servers::node::{drain_pace, node_options};
 use crate::cli::servers::node_arguments::{CommonArguments, NodeArguments};
 use crate::cli::servers::notify::NotifyArguments;
 use crate::cli::values::{advertised, listener};
-use crate::console::failure::CommandFailure;
-use crate::console::local_data;
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {

@@ -11,6 +11,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tradewind_client::clusters::Clusters;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::local_data;
+use tradewind_client::runtime::Signals;
 use tradewind_identity::name::Identity;
 use tradewind_model::ids::NodeId;
 use tradewind_node::joined::Joined;
@@ -26,10 +30,6 @@ use super::writer::{RuleWriter, connect};
 use crate::build_info::begin_server_log;
 use crate::cli::servers::node::{run_to_end, serve};
 use crate::cli::servers::{inherited_sockets, validation};
-use crate::console::clusters::Clusters;
-use crate::console::failure::CommandFailure;
-use crate::console::local_data;
-use crate::console::runtime::Signals;
 
 pub(crate) fn run(arguments: ServeArguments) -> Result<(), CommandFailure> {
     begin_server_log();

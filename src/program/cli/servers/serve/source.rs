@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use tradewind_client::failure::CommandFailure;
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_node::watched_file::WatchedFile;
@@ -15,7 +16,6 @@ use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 
 use crate::cli::rules::rule_files;
-use crate::console::failure::CommandFailure;
 
 /// The sources of the rules of `serve`: the flags `--from` and `--to`, and the file of `--rules`.
 pub(super) struct RuleSource {

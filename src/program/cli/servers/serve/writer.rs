@@ -13,6 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tradewind_client::api::{ClientWrite, OrchestratorClient};
+use tradewind_client::credential::OPERATOR_TOKEN;
+use tradewind_client::failure::CommandFailure;
 use tradewind_identity::grant::Grant;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -23,9 +26,6 @@ use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 
 use super::source::loopback_targets;
-use crate::console::client::{ClientWrite, OrchestratorClient};
-use crate::console::credential::OPERATOR_TOKEN;
-use crate::console::failure::CommandFailure;
 
 pub(super) struct RuleWriter {
     /// The orchestrator's directory.

@@ -12,21 +12,21 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use serde_json::{Value, json};
+use tradewind_client::api::{GroupTokenRequest, OrchestratorClient, TokenRequest};
+use tradewind_client::credential::OPERATOR_TOKEN;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::token;
 use tradewind_identity::grant::Grant;
 use tradewind_identity::name::Role;
 use tradewind_import::kubernetes::api::object::{AnyObject, Secret, SecretData};
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_orchestrator::Orchestrator;
+use tradewind_sync::api::{Api, ApiRequestError};
+use tradewind_sync::kubernetes::access;
 use tradewind_telemetry::clock::Clock;
 
 use super::plan::{StoredToken, TOKEN_LIFETIME, plan};
 use super::setting::{TokenHolder, TokenPermissions, TokenSecret};
-use crate::console::client::{GroupTokenRequest, OrchestratorClient, TokenRequest};
-use crate::console::credential::OPERATOR_TOKEN;
-use crate::console::failure::CommandFailure;
-use crate::console::token;
-use crate::sync::api::{Api, ApiRequestError};
-use crate::sync::kubernetes::access;
 
 /// How often each Secret is read. The interval is short, because new pods cannot start while their
 /// Secret is empty.

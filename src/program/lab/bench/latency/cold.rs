@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use tradewind_client::http::Http;
 use tradewind_control::port::background;
 
 use super::proxies::OwnNode;
 use super::scenario::{LatencyPlan, WARM_UP, load, requests};
 use super::targets::SimulatedTarget;
-use crate::console::http::Http;
 use crate::lab::bench::peers::RunningProxy;
 use crate::lab::bench::statistics::mean;
 use crate::lab::load::{AnyError, LoadClientPool, TimedRequest};

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 
 use super::proxies::{DistanceSimulation, LatencyContender, NodeSetup};
 use super::scenario::{self, LatencyPlan, LatencyRun, Scenario, WARM_UP};
 use super::workload::{self, Workload};
 use super::{cold, pods, report, targets};
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 use crate::lab::bench::machine::load;
 use crate::lab::load::AnyError;
 

@@ -2,12 +2,12 @@
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
+use tradewind_client::output::{say, table};
 
 use super::cold::{COLD_REQUESTS, Cold, RATE_SHARE};
 use super::proxies::LatencyContender;
 use super::scenario::{LEFT_SHARE, LatencyRun, Scenario};
 use super::targets::InjectedFault;
-use crate::console::output::{say, table};
 use crate::lab::bench::statistics::{MedianRange, mean, standard_error};
 
 /// Prints the table of one scenario. The first entry of `all` has the runs of Tradewind.

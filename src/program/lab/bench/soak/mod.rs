@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use tradewind_client::failure::CommandFailure;
+use tradewind_client::output::say;
 use tradewind_model::lock::Locked;
 
 use self::verdict::ResourceSample;
@@ -20,8 +22,6 @@ use super::certificate::{BenchCertificate, NAME};
 use super::machine::load as machine_load;
 use super::origin;
 use super::peers::{RunningProxy, rule};
-use crate::console::failure::CommandFailure;
-use crate::console::output::say;
 use crate::lab::load::{AnyError, LoadClientPool, RequestSet};
 use crate::lab::ports::free_ports;
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::console::output::say;
+use tradewind_client::output::say;
+
 use crate::lab::bench::process::Process;
 use crate::lab::bench::statistics::Slope;
 use crate::lab::load::AnyError;
