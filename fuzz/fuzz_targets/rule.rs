@@ -1,9 +1,9 @@
 //! Rules in every form: text, bytes of the ledger, messages.
 //!
-//! The claims stand in `src/control/wire/fuzzing.rs`, where the ordinary tests run them over the seeds.
+//! The claims stand in `src/control/messages/fuzzing.rs`, where the ordinary tests run them over the seeds.
 
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    tradewind_control::wire::fuzzing::rule(bytes);
+    tradewind_control::messages::fuzzing::rule(bytes);
 });

@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tradewind_control::connect::connector::Connector;
-use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_control::messages::problem_document::ProblemDocument;
 use tradewind_identity::grant::Grant;
 use tradewind_identity::stream::is_other_cluster;
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions};

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Row, Table};
 use serde_json::Value;
-use tradewind_rules::wire::yaml::to_yaml;
+use tradewind_rules::documents::yaml::to_yaml;
 
 use super::escape::{one_line, printable};
 use super::failure::CommandFailure;

@@ -1191,7 +1191,7 @@ components:
         revision: { type: integer }
         overrides: { type: string, description: "A hash of the overrides." }
         sealingKeys: { type: string, description: "A hash of the sealing keys." }
-    # The remaining schemas are generated: see src/control/wire/peer/json/schemas.rs.
+    # The remaining schemas are generated: see src/control/messages/peer/json/schemas.rs.
     AddressEntry:
       description: One of the addresses of a target's host name.
       properties:

@@ -5,8 +5,8 @@
 //! rule matches at least the requests of the route, and only invalid conditions are dropped.
 
 use serde_json::{Value, json};
-use tradewind_rules::schema::problems::Problems;
-use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::documents::document::ParsedRule;
+use tradewind_rules::syntax::problems::Problems;
 
 use super::alternative::{Alternative, PathCondition};
 use super::draft::Draft;

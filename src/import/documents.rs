@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use serde_json::Value;
-use tradewind_rules::schema::problems::{ProblemCode, Problems};
-use tradewind_rules::schema::tree::Tree;
-use tradewind_rules::wire::text::parse_text;
+use tradewind_rules::documents::text::parse_text;
+use tradewind_rules::syntax::problems::{ProblemCode, Problems};
+use tradewind_rules::syntax::tree::Tree;
 
 use super::choices::Choices;
 use super::compose::merge::with_tags_in_keys;

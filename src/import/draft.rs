@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::pool::NO_ENDPOINTS_HOST;
 use tradewind_model::rule::ports::DEFAULT_PORT;
-use tradewind_rules::schema::problems::Problems;
-use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
+use tradewind_rules::documents::document::{ParsedRule, rules_from_yaml_or_json};
+use tradewind_rules::syntax::problems::Problems;
 
 use super::alternative::Alternative;
 use super::filters::Filters;

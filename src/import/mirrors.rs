@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use tradewind_rules::wire::pools::MIRROR_HOST_SUFFIX;
+use tradewind_rules::documents::pools::MIRROR_HOST_SUFFIX;
 
 use super::draft::Draft;
 use super::missing::Note;

@@ -55,7 +55,7 @@ fn find(table: &[(&'static str, &str)], key: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_rules::schema::descriptor::{MessageType, rule_data};
+    use tradewind_rules::syntax::descriptor::{MessageType, rule_data};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tradewind_model::limits::TARGETS_PER_RULE;
-use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::documents::document::ParsedRule;
 
 use super::draft::Draft;
 use super::missing::Note;

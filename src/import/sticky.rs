@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tradewind_rules::schema::quantity::show_duration;
-use tradewind_rules::schema::text;
+use tradewind_rules::syntax::quantity::show_duration;
+use tradewind_rules::syntax::text;
 
 use super::draft::Draft;
 use super::missing::Note;

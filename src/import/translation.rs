@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tradewind_model::rule::ports::{DEFAULT_PORT, RulePorts};
 use tradewind_model::rule::{Action, Rule};
 use tradewind_model::text::invisible::is_invisible;
-use tradewind_rules::schema::problems::Problems;
-use tradewind_rules::wire::document::{ParsedRule, rule_to_yaml};
+use tradewind_rules::documents::document::{ParsedRule, rule_to_yaml};
+use tradewind_rules::syntax::problems::Problems;
 
 use super::choices::{Choices, MissingChoice, NodePort};
 use super::draft::Draft;

@@ -44,7 +44,7 @@ use crate::ids::RuleId;
 use crate::readiness::Drain;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
-/// rules; `rules/wire/format.rs` has the format of each field.
+/// rules; `rules/documents/format.rs` has the format of each field.
 pub const RULE_FORMAT: u32 = 21;
 
 /// A routing rule: which requests it matches, how it modifies them, and how they are answered.

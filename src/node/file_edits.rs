@@ -16,7 +16,7 @@ use tradewind_model::rule::outline::RuleChange;
 use tradewind_platform::storage::deferred;
 use tradewind_replication::effects::{Expected, OverrideWrite};
 use tradewind_replication::protection::loss::{FilterComparison, lost_protection};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 /// The rules that the file had, and the edits that are hidden.
 pub(crate) struct FileEdits {

@@ -19,10 +19,10 @@ use tradewind_proxy::phases::explain::request::host_of;
 use tradewind_proxy::routes::route_targets::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
-use tradewind_rules::wire::combined_settings::SettingsLevel;
-use tradewind_rules::wire::document::{decode_rule_data, may_be_for_host};
-use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::combined_settings::SettingsLevel;
+use tradewind_rules::documents::document::{decode_rule_data, may_be_for_host};
+use tradewind_rules::documents::named_hosts::NamedHosts;
+use tradewind_rules::documents::version::RuleVersion;
 
 /// Implements [`Explain`](tradewind_control::port::explain::Explain).
 pub fn explain_ledger(

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tradewind_control::connect::connector::ControlDistance;
+use tradewind_control::messages::stream::orchestrator_url;
 use tradewind_control::port::access::PortAccess;
 use tradewind_control::port::own_address::OwnAddress;
 pub use tradewind_control::port::signature::PeerAuth;
 use tradewind_control::port::token::{ClusterState, PortAuthenticator};
-use tradewind_control::wire::stream::orchestrator_url;
 use tradewind_model::ids::{ClusterId, NodeId, PeerAddr, RuleId};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;

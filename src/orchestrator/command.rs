@@ -1,8 +1,8 @@
 //! The commands that the commit driver receives, and its replies.
 
 use tokio::sync::oneshot;
-use tradewind_control::wire::rules::readiness::NoHealthCheck;
-use tradewind_control::wire::rules::safety::write_check::UnsafeWrite;
+use tradewind_control::messages::rules::readiness::NoHealthCheck;
+use tradewind_control::messages::rules::safety::write_check::UnsafeWrite;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::{Head, Position, SignedHead};
 use tradewind_model::ledger::overrides::Override;

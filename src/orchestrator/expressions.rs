@@ -11,8 +11,8 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::document::{decode_rule_data, has_expressions};
-use tradewind_rules::wire::rollout_proto::decode;
+use tradewind_rules::documents::document::{decode_rule_data, has_expressions};
+use tradewind_rules::documents::rollout_proto::decode;
 
 /// The memory that the path expressions of all rules take.
 #[derive(Clone)]

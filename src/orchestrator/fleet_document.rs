@@ -3,18 +3,18 @@
 
 use bytes::Bytes;
 use serde_json::json;
-use tradewind_control::wire::fleet::document::changes::{Change, Commit, VersionChange};
-use tradewind_control::wire::fleet::document::nodes::{
+use tradewind_control::messages::fleet::document::changes::{Change, Commit, VersionChange};
+use tradewind_control::messages::fleet::document::nodes::{
     Addresses, Arrival, FeedSource, NodeEntry, ShownState,
 };
-use tradewind_control::wire::fleet::document::{FleetDocument, Source};
-use tradewind_control::wire::fleet::facts::FleetFacts;
-use tradewind_control::wire::fleet::outline::{FleetOutline, Hashes, OutlinedNode};
-use tradewind_control::wire::fleet::readiness::add_readiness;
-use tradewind_control::wire::fleet::selection::{FleetSelection, MAX_LISTED};
-use tradewind_control::wire::fleet::writer::fleet_document;
-use tradewind_control::wire::groups_proto::{GroupRow, group_rows};
-use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
+use tradewind_control::messages::fleet::document::{FleetDocument, Source};
+use tradewind_control::messages::fleet::facts::FleetFacts;
+use tradewind_control::messages::fleet::outline::{FleetOutline, Hashes, OutlinedNode};
+use tradewind_control::messages::fleet::readiness::add_readiness;
+use tradewind_control::messages::fleet::selection::{FleetSelection, MAX_LISTED};
+use tradewind_control::messages::fleet::writer::fleet_document;
+use tradewind_control::messages::groups_proto::{GroupRow, group_rows};
+use tradewind_control::messages::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;

@@ -13,7 +13,7 @@ use tradewind_model::ledger::overrides::Override;
 use tradewind_model::protocol::follow::{Settled, SettledOutcome};
 use tradewind_model::rule::HostPattern;
 use tradewind_replication::protection::host_index::HostIndex;
-use tradewind_rules::wire::named_hosts::NamedHosts;
+use tradewind_rules::documents::named_hosts::NamedHosts;
 
 use crate::rules_by_host::{RuleCategory, RulesByHost};
 

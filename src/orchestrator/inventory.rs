@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_control::wire::fleet::document::FleetDocument;
-use tradewind_control::wire::fleet::inventory::Inventory;
+use tradewind_control::messages::fleet::document::FleetDocument;
+use tradewind_control::messages::fleet::inventory::Inventory;
 use tradewind_model::ledger::Ledger;
 use tradewind_monitor::problems::certificate_states::{
     CertificateState, CertificateStates, CertificateStatus,

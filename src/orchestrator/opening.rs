@@ -214,7 +214,7 @@ pub async fn move_to_etcd(
     .await?;
 
     // Begin a log in etcd with it.
-    let base = tradewind_control::wire::log_proto::join_entries(&entries);
+    let base = tradewind_control::messages::log_proto::join_entries(&entries);
     let position = log.begin(opened.keys.key.public(), Some(base)).await?;
     let position = position.ok_or_else(|| StoreError::Log(BEGUN.to_owned()))?;
 

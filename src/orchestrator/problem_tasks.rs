@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_model::lock::Locked;
 
 use super::fleet::others::OtherOrchestrators;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::rules::readiness::required_rule;
-use tradewind_control::wire::token_proto::token_records;
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::rules::readiness::required_rule;
+use tradewind_control::messages::token_proto::token_records;
 use tradewind_identity::token_record::TokenState;
 use tradewind_matching::pools::Pools;
 use tradewind_model::ids::{NodeId, RuleId};

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tradewind_control::messages::purges::batch_proto::{decode_batch, encode_batch};
+use tradewind_control::messages::purges::request::PurgeRequest;
+use tradewind_control::messages::purges::response::{Purged, limit_warnings};
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::purges::batch_proto::{decode_batch, encode_batch};
-use tradewind_control::wire::purges::request::PurgeRequest;
-use tradewind_control::wire::purges::response::{Purged, limit_warnings};
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::PurgeBatch;

@@ -11,8 +11,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_monitor::problems::readiness::DrainedRegion;
 use tradewind_replication::commits::write::{Write, WriteResponse};
-use tradewind_rules::schema::read_state::ReadState;
-use tradewind_rules::wire::rollout_proto::versions;
+use tradewind_rules::documents::rollout_proto::versions;
+use tradewind_rules::syntax::read_state::ReadState;
 use tradewind_telemetry::clock::Clock;
 
 use super::command::{DriverCommand, DriverError};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
-use tradewind_control::wire::peer::pull::PullDecoder;
+use tradewind_control::messages::peer::pull::PullDecoder;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::limits;

@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdSet;
-use tradewind_control::wire::rules::safety::facts::{Role, SafetyFacts};
-use tradewind_control::wire::rules::safety::write_check::{ExistingRules, Hosts, Sort};
+use tradewind_control::messages::rules::safety::facts::{Role, SafetyFacts};
+use tradewind_control::messages::rules::safety::write_check::{ExistingRules, Hosts, Sort};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::HostPattern;
 use tradewind_replication::protection::host_index::{including_keys, key};
-use tradewind_rules::wire::header_use::HeaderUse;
-use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::version::RuleVersions;
+use tradewind_rules::documents::header_use::HeaderUse;
+use tradewind_rules::documents::named_hosts::NamedHosts;
+use tradewind_rules::documents::version::RuleVersions;
 
 /// A ledger with its index. A rule in a rollout is listed with the hosts of both versions.
 #[derive(Clone)]

@@ -28,8 +28,8 @@ use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
     TableDefinition, WriteTransaction,
 };
-use tradewind_control::wire::admin_proto::{decode_remembered, encode_remembered};
-use tradewind_control::wire::ledger_proto as coding;
+use tradewind_control::messages::admin_proto::{decode_remembered, encode_remembered};
+use tradewind_control::messages::ledger_proto as coding;
 use tradewind_model::ids::{NodeId, WriteId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Basis, Delta};

@@ -20,8 +20,8 @@ use tradewind_monitor::refusals::changes::{BLAME_PERIOD, PastVersion, Versions};
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_monitor::traffic::overview::Rules;
 use tradewind_replication::commits::history_entry::RuleHistoryEntry;
-use tradewind_rules::wire::rollout_proto::rollout_of;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::rollout_proto::rollout_of;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::records::LedgerRecords;
 

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use imbl::Vector;
 use tokio::sync::watch;
-use tradewind_control::wire::stream::follow_proto::{delta_frames, follow_frames};
+use tradewind_control::messages::stream::follow_proto::{delta_frames, follow_frames};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Changes, Delta};

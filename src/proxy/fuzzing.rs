@@ -36,7 +36,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::rule::Scheme;
 use tradewind_platform::net::sockets::Sockets;
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
 use tradewind_telemetry::clock::Clock;
 use tradewind_telemetry::request_metrics::RequestMetrics;
 
@@ -107,7 +107,7 @@ impl Bench {
         let mut state = RoutesState::new(metrics.clone());
         let rules = rules_from_yaml_or_json(RULES).unwrap_or_else(|problems| panic!("{problems}"));
 
-        let change = |parsed: tradewind_rules::wire::document::ParsedRule| RouteChange {
+        let change = |parsed: tradewind_rules::documents::document::ParsedRule| RouteChange {
             id: parsed.id,
             version: None,
             rule: Some(Arc::new(parsed.rule)),

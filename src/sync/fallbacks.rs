@@ -19,12 +19,12 @@ use tradewind_model::network::without_brackets;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Filter, HostPattern, Rule};
-use tradewind_rules::filters::ForwardAuth;
-use tradewind_rules::schema::section::Normal;
-use tradewind_rules::wire::document::{
+use tradewind_rules::documents::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json,
 };
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
+use tradewind_rules::filters::ForwardAuth;
+use tradewind_rules::syntax::section::Normal;
 
 /// The writes and hosts that the orchestrator has denied, each with its reason.
 #[derive(Default)]

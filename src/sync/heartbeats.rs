@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tradewind_client::api::{Acknowledgement, ClientWrite, HeartbeatClient};
 use tradewind_client::failure::CommandFailure;
-use tradewind_control::wire::sync_source::marker_rule;
+use tradewind_control::messages::sync_source::marker_rule;
 use tradewind_model::protocol::sync_source::{Heartbeat, Marker, SyncReport};
 
 use super::health::SyncActivity;

@@ -20,9 +20,9 @@ use tradewind_import::{deny_all, without_port};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::{Action, Alternative, HostPattern, Rule};
+use tradewind_rules::documents::document::rule_data_to_json;
+use tradewind_rules::documents::version::RuleVersion;
 use tradewind_rules::filters::{FilterKind, ForwardAuth, KINDS, KeptBySync};
-use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::version::RuleVersion;
 
 use super::fallbacks::{closed, edited, route_or_site, without_addresses};
 use super::node_writer::Documents;

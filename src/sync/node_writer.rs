@@ -21,7 +21,7 @@ use tradewind_client::http::Http;
 use tradewind_import::translation::Import;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::VERSION_JUMP;
-use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
+use tradewind_rules::documents::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 
 use super::fallbacks::without_addresses;
 

@@ -17,10 +17,10 @@ use tradewind_import::translation::{Import, SourceAtPort};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::MARKER;
 use tradewind_model::rule::HostPattern;
-use tradewind_rules::schema::section::Normal;
-use tradewind_rules::wire::document::hosts_of;
-use tradewind_rules::wire::port_claims::PortClaim;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::document::hosts_of;
+use tradewind_rules::documents::port_claims::PortClaim;
+use tradewind_rules::documents::version::RuleVersion;
+use tradewind_rules::syntax::section::Normal;
 
 use super::fallbacks::{Denied, RuleRefusal};
 use super::health::SyncActivity;

@@ -8,7 +8,7 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_import::input_state::StoredInput;
 use tradewind_model::limits::RESPOND_BODY_BYTES;
 use tradewind_model::protocol::sync_source::{MARKER, SyncSource};
-use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
+use tradewind_rules::documents::document::{ParsedRule, rule_data_from_json};
 
 pub(super) fn id(prefix: &str) -> String {
     format!("{prefix}{MARKER}input")

@@ -57,9 +57,9 @@ const RANDOM: [&str; 7] =
 
 /// Where generated protobuf types may be named: elsewhere there are types of `model`.
 const GENERATED: [&str; 8] = [
-    "control/wire/",
-    "rules/wire/",
-    "rules/schema/",
+    "control/messages/",
+    "rules/documents/",
+    "rules/syntax/",
     "program/lib.rs",
     "orchestrator/service/",
     "node/subscriber/",

@@ -6,7 +6,7 @@ use prost::Message;
 use tonic::Status;
 use tonic::client::Grpc;
 use tonic_prost::ProstCodec;
-use tradewind_rules::wire::unknown_fields::contains_later_rule;
+use tradewind_rules::documents::unknown_fields::contains_later_rule;
 
 use super::OrchestratorClient;
 use super::rules::MESSAGE_BYTES;

@@ -4,10 +4,10 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tradewind_control::wire::fleet::document::FleetDocument;
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::fleet::selection::FleetSelection;
-use tradewind_control::wire::groups_proto::GroupRow;
+use tradewind_control::messages::fleet::document::FleetDocument;
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::fleet::selection::FleetSelection;
+use tradewind_control::messages::groups_proto::GroupRow;
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;

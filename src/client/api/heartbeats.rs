@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::Status;
-use tradewind_control::wire::sync_source::heartbeat_message;
+use tradewind_control::messages::sync_source::heartbeat_message;
 use tradewind_model::protocol::sync_source::SyncReport;
 use tradewind_proto::v1::sync_service_client::SyncServiceClient;
 

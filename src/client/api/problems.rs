@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_control::messages::fleet::document::problems::{ProblemEntry, Silence};
 use tradewind_model::moment::millis;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;

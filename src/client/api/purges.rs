@@ -1,8 +1,8 @@
 //! Client of PurgeService.
 
 use serde_json::{Value, json};
-use tradewind_control::wire::purges::request::PurgeFields;
-use tradewind_control::wire::purges::response::{Purged, listed_json};
+use tradewind_control::messages::purges::request::PurgeFields;
+use tradewind_control::messages::purges::response::{Purged, listed_json};
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::ListPurgesRequest;
 use tradewind_proto::v1::purge_service_client::PurgeServiceClient;

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use serde::Serialize;
 use tonic::Streaming;
-use tradewind_control::wire::fleet::document::changes::VersionChange;
-use tradewind_control::wire::grpc_status::was_not_sent;
+use tradewind_control::messages::fleet::document::changes::VersionChange;
+use tradewind_control::messages::grpc_status::was_not_sent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::rule::rollout::Rollout;
@@ -14,7 +14,7 @@ use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use tradewind_proto::v1::rule_write;
 use tradewind_replication::commits::history_entry::HistoryKind;
 use tradewind_replication::commits::write::Outcome;
-use tradewind_rules::wire::document::{
+use tradewind_rules::documents::document::{
     ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };
 use tradewind_rules::word::Word;

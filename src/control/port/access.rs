@@ -21,7 +21,7 @@ use super::problem;
 use super::revocable_body::RevocableBody;
 use super::signature::{ACCEPT_SIGNATURE, ContentDigest, PeerAuth, SIGNATURE, names_own};
 use super::token::PortAuthenticator;
-use crate::wire::problem_document::ProblemDocument;
+use crate::messages::problem_document::ProblemDocument;
 
 /// Decides which requests a control port accepts.
 #[derive(Clone)]

@@ -8,7 +8,7 @@ use tradewind_matching::pools::Pools;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::explanation::ExplanationDocument;
+use tradewind_rules::documents::explanation::ExplanationDocument;
 
 /// A function that explains how the rules in a ledger would handle a request. `query` describes the
 /// request, as for `GET /v1/explain`. An error says what is wrong with the query.

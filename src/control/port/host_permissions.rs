@@ -25,8 +25,8 @@ use tradewind_identity::name::Identity;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
 use tradewind_replication::protection::host_index::HostIndex;
-use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
+use tradewind_rules::documents::named_hosts::NamedHosts;
+use tradewind_rules::documents::version::{RuleVersion, RuleVersions};
 
 /// The id of a rule and its new data. `None` means that the change deletes the rule or controls its
 /// rollout.
@@ -251,7 +251,7 @@ mod tests {
     use tradewind_identity::pools::with_pools;
     use tradewind_model::ids::ClusterId;
     use tradewind_model::moment::WallTime;
-    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
     use super::*;
 

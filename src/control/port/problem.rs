@@ -6,7 +6,7 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, StatusCode};
 
 use super::caller::ControlPort;
-use crate::wire::problem_document::{PROBLEM_JSON, ProblemDocument};
+use crate::messages::problem_document::{PROBLEM_JSON, ProblemDocument};
 
 /// Builds a problem document from a status, a stable error code and a description.
 pub fn of(status: StatusCode, code: &str, detail: &str) -> ProblemDocument {

@@ -6,7 +6,7 @@ use http::StatusCode;
 use super::caller::Caller;
 use super::problem;
 use super::purge_permissions::limit_purges;
-use crate::wire::purges::request::{MAX_REQUEST_BYTES, PurgeRequest};
+use crate::messages::purges::request::{MAX_REQUEST_BYTES, PurgeRequest};
 
 /// Parses a purge request and applies the caller's limits. The error is the response that refuses
 /// the request.

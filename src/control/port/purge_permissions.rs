@@ -56,7 +56,7 @@ mod tests {
     use tradewind_model::ids::ClusterId;
     use tradewind_model::moment::WallTime;
     use tradewind_model::protocol::purge::PurgeScope;
-    use tradewind_rules::schema::text::host_pattern;
+    use tradewind_rules::syntax::text::host_pattern;
 
     use super::*;
 

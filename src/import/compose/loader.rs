@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use tradewind_rules::schema::problems::{ProblemCode, Problems};
-use tradewind_rules::wire::text::parse_text;
+use tradewind_rules::documents::text::parse_text;
+use tradewind_rules::syntax::problems::{ProblemCode, Problems};
 
 use super::merge::{merge, with_tags_in_keys};
 use super::variables::{interpolate_all, read_env};

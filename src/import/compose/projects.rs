@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::syntax::problems::Problems;
 
 pub(crate) use super::loader::File;
 use super::loader::{LoadContext, Loader, directory_of};

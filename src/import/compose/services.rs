@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::syntax::problems::Problems;
 
 use super::loader::{DEFINED_IN, Loader, list};
 use super::projects::Project;

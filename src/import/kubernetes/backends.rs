@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
-use tradewind_rules::schema::quantity::show_share;
+use tradewind_rules::syntax::quantity::show_share;
 
 use super::api::object::{Object, ReferenceGrant, Route, Service};
 use super::api::references::ObjectReference;

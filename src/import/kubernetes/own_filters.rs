@@ -4,8 +4,8 @@
 //! another rule, a file on a node or a cached response.
 
 use serde_json::{Map, Value};
+use tradewind_rules::documents::text::parse_text;
 use tradewind_rules::filters::{KINDS, named};
-use tradewind_rules::wire::text::parse_text;
 
 use super::api::object::Object;
 use crate::draft::Draft;

@@ -1,7 +1,7 @@
 //! The filters and timeouts that HTTPRoute and GRPCRoute have in common.
 
 use serde_json::{Map, Value, json};
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 use super::api::route::{
     Cors, Header, HeaderModifier, PathModifier, Redirect, Rewrite, RouteFilter, RouteRule,
@@ -155,7 +155,7 @@ fn cors(cors: &Cors, draft: &mut Draft) {
 
     if let Some(seconds) = cors.max_age {
         let time = std::time::Duration::from_secs(seconds.min(86_400));
-        settings["maxAge"] = json!(tradewind_rules::schema::quantity::show_duration(time));
+        settings["maxAge"] = json!(tradewind_rules::syntax::quantity::show_duration(time));
     }
     draft.filters.add("cors", settings);
 }

@@ -1,7 +1,7 @@
 //! Translates the `RequestMirror` filter of the Gateway API.
 
 use serde_json::json;
-use tradewind_rules::schema::quantity::show_share;
+use tradewind_rules::syntax::quantity::show_share;
 
 use super::api::route::{RequestMirror, RouteRule};
 use crate::draft::Draft;

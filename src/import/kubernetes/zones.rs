@@ -3,7 +3,7 @@
 //! The `hints` of endpoints are ignored. They estimate the load of each zone, which nodes measure.
 
 use serde_json::Value;
-use tradewind_rules::schema::text;
+use tradewind_rules::syntax::text;
 
 use super::api::object::Service;
 use super::api::service::Endpoint;

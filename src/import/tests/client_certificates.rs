@@ -1,7 +1,7 @@
 //! What Traefik, ingress-nginx and Gateways require of client certificates.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use super::ingress::ingress;
 use crate::documents::Documents;

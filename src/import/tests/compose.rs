@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tradewind_rules::schema::problems::Problems;
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
+use tradewind_rules::syntax::problems::Problems;
 
 use crate::documents::Documents;
 use crate::host::{ConfigHost, MemoryHost};

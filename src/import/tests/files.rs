@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use tradewind_model::text::file_text::decode;
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
-use tradewind_rules::wire::format::newest_feature;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::format::newest_feature;
 use tradewind_test_support::{repository_path, saved_forms};
 
 use crate::documents::Documents;

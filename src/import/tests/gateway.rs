@@ -1,7 +1,7 @@
 //! Manifests of the Gateway API: what is served, what is closed, and what is left out.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use crate::choices::Choices;
 use crate::documents::Documents;

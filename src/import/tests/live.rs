@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::text::parse_text;
+use tradewind_rules::documents::text::parse_text;
 use tradewind_test_support::repository_path;
 
 use super::ingress::{choose, class, cluster, config_map, filter, ingress, with};

@@ -1,7 +1,7 @@
 //! The mirrors of ingress-nginx and Traefik.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use crate::deny_all;
 use crate::documents::Documents;

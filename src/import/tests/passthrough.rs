@@ -1,7 +1,7 @@
 //! `ssl-passthrough`, TLSRoutes, and Traefik's TCP routers.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use super::ingress::{ingress, with};
 use crate::documents::Documents;

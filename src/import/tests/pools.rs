@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tradewind_model::rule::pool::PoolName;
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use super::ingress::ingress;
 use crate::choices::Choices;

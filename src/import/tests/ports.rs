@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::{rule_data_to_json, rules_from_yaml_or_json};
+use tradewind_rules::documents::document::{rule_data_to_json, rules_from_yaml_or_json};
 
 use super::client_certificates::CA;
 use super::passthrough::has;

@@ -1,7 +1,7 @@
 //! Which of Traefik's TCP routers get `startTls: postgres`.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use crate::choices::Choices;
 use crate::documents::Documents;

@@ -1,7 +1,7 @@
 //! Sticky cookies of Traefik, ingress-nginx and the Gateway API, and Traefik's failover services.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use super::ingress::ingress;
 use super::pools::{placed, rules, service, synced};

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tradewind_matching::matcher::MatchInput;
 use tradewind_matching::table::{Route, Table};
 use tradewind_model::moment::WallTime;
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use crate::choices::Choices;
 use crate::syntax::fields::UnreadFields;

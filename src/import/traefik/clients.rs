@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tradewind_rules::filters::SignInUrl;
 use tradewind_rules::filters::kinds::passwords;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 use super::durations::duration;
 use super::rules::RouteBuilder;

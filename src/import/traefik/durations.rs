@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_rules::schema::quantity::show_duration;
+use tradewind_rules::syntax::quantity::show_duration;
 
 /// Converts a duration into the notation of rules, which has no fractions. A bare number means
 /// seconds.

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 use tradewind_model::rule::passthrough::Carried;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::durations::duration;
 use super::rules::RouteBuilder;

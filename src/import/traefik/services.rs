@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_model::limits::MAX_PRIORITY;
-use tradewind_rules::schema::quantity::show_size;
+use tradewind_rules::syntax::quantity::show_size;
 
 use super::configuration::{Configuration, Definition, FILE_PROVIDER};
 use super::durations::duration;

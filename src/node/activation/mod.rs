@@ -26,7 +26,7 @@ use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
 use tradewind_proxy::routes::table::RoutesState;
 use tradewind_replication::effects::{Changed, Input};
-use tradewind_rules::wire::document::has_expressions;
+use tradewind_rules::documents::document::has_expressions;
 use tradewind_telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
 
 pub(crate) use self::staged::StagedRuleState;

@@ -17,7 +17,7 @@ use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_proxy::routes::protection::RejectedVersion;
 use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_replication::protection::loss::{FilterComparison, lost_protection};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::worker::{ActivationWorker, refused_hosts};
 

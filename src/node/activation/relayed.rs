@@ -15,8 +15,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::{Action, Rule, Target};
-use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::rollout_proto;
+use tradewind_rules::documents::document::decode_rule_data;
+use tradewind_rules::documents::rollout_proto;
 
 use super::worker::{ActivationWorker, LocalNode, refused_hosts};
 

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use tradewind_model::ids::Version;
 use tradewind_model::reports::outcome_counts::ObservedTraffic;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::readable_part::ReadablePart;
-use tradewind_rules::wire::rollout_proto;
-use tradewind_rules::wire::rollout_proto::StagedData;
+use tradewind_rules::documents::readable_part::ReadablePart;
+use tradewind_rules::documents::rollout_proto;
+use tradewind_rules::documents::rollout_proto::StagedData;
 
 use super::worker::LocalNode;
 

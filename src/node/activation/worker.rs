@@ -26,8 +26,8 @@ use tradewind_model::rule::{Action, Rule, TargetAddress};
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
 use tradewind_replication::effects::Changed;
-use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::rollout_proto::old_version;
+use tradewind_rules::documents::document::decode_rule_data;
+use tradewind_rules::documents::rollout_proto::old_version;
 use tradewind_telemetry::histogram::Histogram;
 
 use super::staged::{Chosen, Side, StagedRuleState};

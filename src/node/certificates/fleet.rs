@@ -15,7 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
-use tradewind_control::wire::certificate_proto::decode;
+use tradewind_control::messages::certificate_proto::decode;
 use tradewind_identity::sealing::{KeyRing, SealingKey};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;

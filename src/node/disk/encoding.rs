@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tradewind_control::wire::ledger_proto as proto;
-use tradewind_control::wire::stream::orchestrator_url;
+use tradewind_control::messages::ledger_proto as proto;
+use tradewind_control::messages::stream::orchestrator_url;
 use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Basis, Delta, Refusal};

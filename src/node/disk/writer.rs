@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use redb::{Database, Durability, WriteTransaction};
-use tradewind_control::wire::ledger_proto::{encode_override, encode_record};
+use tradewind_control::messages::ledger_proto::{encode_override, encode_record};
 use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::delta::Changes;

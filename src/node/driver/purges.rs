@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tradewind_control::messages::purges::batch_proto::{decode_batch, encode_batch};
 use tradewind_control::port::background;
-use tradewind_control::wire::purges::batch_proto::{decode_batch, encode_batch};
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge::{AppliedPurges, Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::{MAX_PAGE_BATCHES, PurgeBatch, PurgeUpdate};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot};
-use tradewind_control::wire::stream::traffic_proto::encode_within;
+use tradewind_control::messages::stream::traffic_proto::encode_within;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::digest::Digest;
 use tradewind_model::protocol::exchange::FromNode;

@@ -6,8 +6,8 @@
 use tradewind_model::ids::RuleId;
 use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_rules::wire::rollout_proto::versions;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::rollout_proto::versions;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::activation::RuleState;
 use crate::blocking::run_blocking;

@@ -21,11 +21,11 @@ use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::localities::{self, round};
 use tradewind_proxy::phases::explain::request::port_of;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
-use tradewind_rules::wire::combined_settings::SettingsLevel;
-use tradewind_rules::wire::explanation::{
+use tradewind_rules::documents::combined_settings::SettingsLevel;
+use tradewind_rules::documents::explanation::{
     AddressEntry, ExplanationDocument, RelayEntry, RelayProblemEntry, TargetEntry,
 };
-use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::documents::rollout_proto::rollout_of;
 
 use super::state::PeerState;
 

@@ -43,6 +43,7 @@ use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
 use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tradewind_control::messages::problem_document::ProblemDocument;
 use tradewind_control::port::access::{PortAccess, head_of, refused};
 use tradewind_control::port::bodies::{BodyReadError, HeldBody};
 use tradewind_control::port::caller::{Caller, ControlPort};
@@ -50,7 +51,6 @@ use tradewind_control::port::connections::PortBounds;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::signature::{ContentDigest, NODE_HEADER};
 use tradewind_control::port::{connections, openapi, page, problem};
-use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_identity::stream::ControlPortTls;
 use tradewind_platform::tls::store::Certificates;
 

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tradewind_control::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
-use tradewind_control::wire::rules::safety::facts::Role;
-use tradewind_control::wire::rules::safety::write_check::{
+use tradewind_control::messages::rules::readiness::{
+    NoHealthCheck, check_health_checks, ready_rule,
+};
+use tradewind_control::messages::rules::safety::facts::Role;
+use tradewind_control::messages::rules::safety::write_check::{
     ExistingRules, Hosts, Sort, UnsafeWrite, check_write,
 };
-use tradewind_control::wire::rules::scope::served_hosts;
+use tradewind_control::messages::rules::scope::served_hosts;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::WallTime;
@@ -19,10 +21,10 @@ use tradewind_proxy::routes::sites::Routes;
 use tradewind_replication::effects::{OverrideWrite, WriteRefused};
 use tradewind_replication::protection::auth_services::auth_service_warning;
 use tradewind_replication::protection::order::order_overrides;
-use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
-use tradewind_rules::wire::protection::StoredRules;
-use tradewind_rules::wire::rollout_proto::newest;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::port_claims::{PortClaim, PortConflict};
+use tradewind_rules::documents::protection::StoredRules;
+use tradewind_rules::documents::rollout_proto::newest;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::blocking::run_blocking;
 

@@ -18,13 +18,15 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
+use tradewind_control::messages::purges::batch_proto::{encode_update, parse_positions};
+use tradewind_control::messages::purges::request::PurgeRequest;
+use tradewind_control::messages::purges::response::{
+    LISTED_PURGES, Purged, limit_warnings, list_json,
+};
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::port::purge_endpoint::read_request;
-use tradewind_control::wire::purges::batch_proto::{encode_update, parse_positions};
-use tradewind_control::wire::purges::request::PurgeRequest;
-use tradewind_control::wire::purges::response::{LISTED_PURGES, Purged, limit_warnings, list_json};
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::protocol::purge_batch::{MAX_PURGES, PurgeUpdate};
 use tradewind_proxy::client_purges::ClientPurge;

@@ -2,13 +2,13 @@
 
 use axum::response::Response;
 use http::StatusCode;
+use tradewind_control::messages::problem_document::ProblemDocument;
 use tradewind_control::port::problem;
-use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
 use tradewind_model::readiness::{DRAIN_PREFIX, is_drain_rule_id};
 use tradewind_replication::effects::WriteRefused;
-use tradewind_rules::wire::by_id::JsonRulesError;
+use tradewind_rules::documents::by_id::JsonRulesError;
 
 use super::super::subscriber::writes::{ForwardedRefusal, RefusalKind};
 

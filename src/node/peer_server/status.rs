@@ -11,11 +11,13 @@ use serde_json::json;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
+use tradewind_control::messages::peer::json::RejectedJson;
+use tradewind_control::messages::peer::json::status::{
+    KnownOrchestrator, RuleCounts, StatusDocument,
+};
+use tradewind_control::messages::stream::traffic_proto;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::{exposition, problem};
-use tradewind_control::wire::peer::json::RejectedJson;
-use tradewind_control::wire::peer::json::status::{KnownOrchestrator, RuleCounts, StatusDocument};
-use tradewind_control::wire::stream::traffic_proto;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::protocol::follow::RejectedRule;

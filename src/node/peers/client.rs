@@ -16,14 +16,14 @@ use http_body_util::BodyExt;
 use hyper_util::client::legacy::connect::capture_connection;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tradewind_control::connect::connector::Connector;
-use tradewind_control::port::own_address::OwnAddress;
-use tradewind_control::port::signature::{NODE_HEADER, PeerCredentials, Signer};
-use tradewind_control::wire::peer::json;
-use tradewind_control::wire::peer::pull::PullDecoder;
-use tradewind_control::wire::purges::batch_proto::{
+use tradewind_control::messages::peer::json;
+use tradewind_control::messages::peer::pull::PullDecoder;
+use tradewind_control::messages::purges::batch_proto::{
     MAX_UPDATE_BYTES, decode_update, positions_text,
 };
-use tradewind_control::wire::stream::{traffic_proto, usage_proto};
+use tradewind_control::messages::stream::{traffic_proto, usage_proto};
+use tradewind_control::port::own_address::OwnAddress;
+use tradewind_control::port::signature::{NODE_HEADER, PeerCredentials, Signer};
 use tradewind_identity::sealing::SealingKey;
 use tradewind_identity::tls::CertifiedPeer;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
@@ -42,7 +42,7 @@ use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, Htt
 use tradewind_proto::error::WireError;
 use tradewind_replication::effects::{PullWhat, Pulled};
 use tradewind_replication::times::TIMES;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::bytes::{PeerBytes, TransferDirection};
 

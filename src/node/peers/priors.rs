@@ -216,7 +216,7 @@ fn match_targets(
 mod tests {
     use tradewind_model::moment::WallTime;
     use tradewind_proxy::routes::table::RouteChange;
-    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
     use super::*;
 

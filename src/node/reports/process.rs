@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tradewind_control::wire::fleet::document::nodes::Addresses;
+use tradewind_control::messages::fleet::document::nodes::Addresses;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::ProcessStats;
 use tradewind_model::rule::ports::NamedPort;

@@ -22,8 +22,8 @@ use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_replication::protection::host_index::HostIndex;
-use tradewind_rules::wire::rollout_proto::{StagedData, decode};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::rollout_proto::{StagedData, decode};
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::recent_stats::RecentStats;
 use crate::activation::StagedRuleState;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
-use tradewind_control::wire::fleet::protection::SiteSummary;
+use tradewind_control::messages::fleet::protection::SiteSummary;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::Action;
 use tradewind_model::rule::ports::RulePorts;

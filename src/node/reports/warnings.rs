@@ -1,7 +1,7 @@
 //! The warnings that only a node can find about itself, for its own dashboard and the orchestrator.
 
+use tradewind_control::messages::rules::safety::hazard::Hazard;
 use tradewind_control::port::signature::RefusingPeer;
-use tradewind_control::wire::rules::safety::hazard::Hazard;
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::report_details::NodeWarning;
 use tradewind_monitor::fleet::problem::named;

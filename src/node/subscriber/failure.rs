@@ -9,7 +9,7 @@ use std::io;
 
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
-use tradewind_control::wire::grpc_status::{
+use tradewind_control::messages::grpc_status::{
     METADATA_DRAIN, NOT_GRPC, REASON_REVOKED, causes, is_not_grpc,
 };
 

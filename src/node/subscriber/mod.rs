@@ -26,7 +26,7 @@ use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 use tradewind_control::connect::connector::Connector;
 use tradewind_control::connect::observed::ConnectionFacts;
-use tradewind_control::wire::stream::follow_proto::{
+use tradewind_control::messages::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};

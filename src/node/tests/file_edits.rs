@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::samples::{id, override_of, version};
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
 use tradewind_test_support::seeds;
 
 use super::*;

@@ -18,7 +18,7 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
-use tradewind_control::wire::stream::follow_proto::follow_responses;
+use tradewind_control::messages::stream::follow_proto::follow_responses;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Beacon;

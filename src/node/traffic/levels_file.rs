@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
-use tradewind_control::wire::stream::usage_proto;
+use tradewind_control::messages::stream::usage_proto;
 use tradewind_platform::storage::private_file;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 use tradewind_telemetry::clock::Clock;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
-use tradewind_control::wire::peer::json;
+use tradewind_control::messages::peer::json;
 use tradewind_model::protocol::follow::RelayNode;
 use tradewind_platform::storage::deferred;
 use tradewind_proxy::upstream::parents::Parents;

@@ -172,7 +172,7 @@ mod tests {
     use serde_json::{Value, json};
     use tradewind_model::moment::WallTime;
     use tradewind_proxy::routes::table::{RouteChange, RoutesState};
-    use tradewind_rules::wire::document::rule_data_from_json;
+    use tradewind_rules::documents::document::rule_data_from_json;
 
     use super::*;
 

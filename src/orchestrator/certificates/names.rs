@@ -7,8 +7,8 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::HostPattern;
-use tradewind_rules::schema::section::Normal;
-use tradewind_rules::schema::text::host_pattern;
+use tradewind_rules::syntax::section::Normal;
+use tradewind_rules::syntax::text::host_pattern;
 
 use super::writing::{put, remove, write};
 use crate::command::DriverError;

@@ -12,8 +12,8 @@ use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::ports::RulePorts;
-use tradewind_rules::wire::document::hosts_of;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::document::hosts_of;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::names::{add, forget_unneeded, read_name};
 use super::reconciler::CertificateReconciler;
@@ -191,7 +191,7 @@ async fn forget_unused(reconciler: &CertificateReconciler, hosts: &BTreeSet<Stri
 
 #[cfg(test)]
 mod tests {
-    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
     use super::*;
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tradewind_control::wire::certificate_proto::{encode_upload, is_upload_of};
+use tradewind_control::messages::certificate_proto::{encode_upload, is_upload_of};
 use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::certificate::{

@@ -1,6 +1,6 @@
 //! Writes certificate records on the condition that they have not changed since they were read.
 
-use tradewind_control::wire::certificate_proto::encode;
+use tradewind_control::messages::certificate_proto::encode;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::certificate::CertificateRecord;
 use tradewind_model::ledger::commit_note::CommitNote;

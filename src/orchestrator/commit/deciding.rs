@@ -23,7 +23,7 @@ use tradewind_replication::commits::recovery::{OfferedLedger, RecoverError};
 use tradewind_replication::commits::sequencer::Commits;
 use tradewind_replication::commits::write::{Write, WriteResponse};
 use tradewind_replication::commits::write_memory::Remembered;
-use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::documents::protection::StoredRules;
 
 use crate::command::{CommandReply, DriverCommand, DriverError, RecoveryOutcome, RecoveryRequest};
 use crate::expressions::ExpressionSizes;

@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use tradewind_control::wire::log_proto::decode_entry;
+use tradewind_control::messages::log_proto::decode_entry;
 use tradewind_replication::commits::log_entry::LogEntry;
 
 use super::deciding::GroupEffects;

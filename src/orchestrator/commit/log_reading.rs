@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_control::wire::log_proto::{decode_entries, decode_entry};
+use tradewind_control::messages::log_proto::{decode_entries, decode_entry};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::Refusal;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tradewind_control::wire::log_proto::{LogId, encode_entry, join_entries};
+use tradewind_control::messages::log_proto::{LogId, encode_entry, join_entries};
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_replication::commits::log_entry::LogEntry;
 

@@ -4,7 +4,7 @@
 //! applying entries. This module also splits large values into parts.
 
 use bytes::Bytes;
-use tradewind_control::wire::log_proto::{EntryHash, LogBase, LogContent, LogId, LogValue};
+use tradewind_control::messages::log_proto::{EntryHash, LogBase, LogContent, LogId, LogValue};
 use tradewind_proto::etcd::TxnRequest;
 
 use super::log::{

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tradewind_control::wire::log_proto::{
+use tradewind_control::messages::log_proto::{
     EntryHash, LogBase, LogContent, LogHead, LogId, LogMember, LogValue,
 };
 use tradewind_model::ledger::key::PublicKey;

@@ -1,7 +1,7 @@
 //! Which orchestrators take part in the shared log, and the watch for new entries.
 
 use tonic::Streaming;
-use tradewind_control::wire::log_proto::LogMember;
+use tradewind_control::messages::log_proto::LogMember;
 use tradewind_proto::etcd::WatchResponse;
 use tradewind_proto::etcd::event::EventType;
 

@@ -5,7 +5,7 @@
 //! entries.
 
 use bytes::Bytes;
-use tradewind_control::wire::log_proto::{EntryHash, LogId};
+use tradewind_control::messages::log_proto::{EntryHash, LogId};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogPosition {

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tradewind_control::wire::fleet::outline::{self, FleetOutline};
-use tradewind_control::wire::fleet::selection::FleetSelection;
+use tradewind_control::messages::fleet::outline;
+use tradewind_control::messages::fleet::outline::FleetOutline;
+use tradewind_control::messages::fleet::selection::FleetSelection;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_monitor::traffic::overview::Rules;
-use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::documents::document::decode_rule_data;
 use tradewind_telemetry::clock::Clock;
 
 /// The minimum time for which dashboards are served the same document.

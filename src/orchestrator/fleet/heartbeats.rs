@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::broadcast;
-use tradewind_control::wire::sync_source::read_markers;
+use tradewind_control::messages::sync_source::read_markers;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tradewind_control::wire::fleet::selection::MAX_LISTED;
-use tradewind_control::wire::stream::traffic_proto;
+use tradewind_control::messages::fleet::selection::MAX_LISTED;
+use tradewind_control::messages::stream::traffic_proto;
 use tradewind_matching::pools::Pools;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
@@ -24,7 +24,7 @@ use tradewind_monitor::problems::relay_regions::RelayRegions;
 use tradewind_monitor::rollout::stages::Member;
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
 use tradewind_monitor::traffic::overview::Rules;
-use tradewind_rules::schema::problems::closest;
+use tradewind_rules::syntax::problems::closest;
 use tradewind_telemetry::clock::Clock;
 
 use super::document_cache::{DocumentCache, decode_rules};

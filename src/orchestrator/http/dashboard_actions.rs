@@ -20,10 +20,10 @@ use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::document::rollout_json;
-use tradewind_rules::wire::rollout_proto::{rollout_of, without_rollout};
-use tradewind_rules::wire::secrets::hide_json;
-use tradewind_rules::wire::unknown_fields::complete_rule_json;
+use tradewind_rules::documents::document::rollout_json;
+use tradewind_rules::documents::rollout_proto::{rollout_of, without_rollout};
+use tradewind_rules::documents::secrets::hide_json;
+use tradewind_rules::documents::unknown_fields::complete_rule_json;
 
 use super::{incident, problems, tap};
 use crate::fleet_document;

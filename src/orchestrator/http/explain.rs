@@ -23,11 +23,11 @@ use tradewind_model::text::plural::plural;
 use tradewind_monitor::fleet::followers::Follower;
 use tradewind_monitor::fleet::problem::Finding;
 use tradewind_monitor::problems::relay_problems::relay_problems_of_rule;
-use tradewind_rules::wire::explanation::{
+use tradewind_rules::documents::explanation::{
     ExplanationDocument, RegionFlows, RelayProblemEntry, TargetShare,
 };
-use tradewind_rules::wire::pools::pool_targets;
-use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::documents::pools::pool_targets;
+use tradewind_rules::documents::rollout_proto::rollout_of;
 
 use crate::fleet::state::{FleetState, relay_regions};
 use crate::records::LedgerRecords;

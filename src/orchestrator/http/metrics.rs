@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use tradewind_control::wire::fleet::document::nodes::ShownState;
+use tradewind_control::messages::fleet::document::nodes::ShownState;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::expiry::Expiry;

@@ -8,10 +8,10 @@ use axum::response::Response;
 use http::StatusCode;
 use serde_json::json;
 use tonic::Code;
+use tradewind_control::messages::fleet::selection::MAX_LISTED;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
-use tradewind_control::wire::fleet::selection::MAX_LISTED;
 
 use crate::service::problems::{SilenceChange, set_silence};
 use crate::shared::OrchestratorContext;

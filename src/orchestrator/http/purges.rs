@@ -8,13 +8,13 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::json;
+use tradewind_control::messages::purges::request::MAX_REQUEST_BYTES;
+use tradewind_control::messages::purges::response::{LISTED_PURGES, list_json};
 use tradewind_control::port::access::{PortAccess, refused};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 use tradewind_control::port::purge_endpoint::{read_request, too_large};
-use tradewind_control::wire::purges::request::MAX_REQUEST_BYTES;
-use tradewind_control::wire::purges::response::{LISTED_PURGES, list_json};
 
 use crate::shared::OrchestratorContext;
 

@@ -13,9 +13,9 @@ use tradewind_model::rule::HostPattern;
 use tradewind_monitor::fleet::problem::named;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::protection::host_index::HostIndex;
-use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::protection::CertificateLimits;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::named_hosts::NamedHosts;
+use tradewind_rules::documents::protection::CertificateLimits;
+use tradewind_rules::documents::version::RuleVersion;
 
 /// Returns a warning for each rule whose hosts admit more client certificates after a write.
 /// `before` and `after` hold the newest version of each rule.

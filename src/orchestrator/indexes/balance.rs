@@ -8,8 +8,8 @@ use tradewind_model::record_kind::RecordKind;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::Intent;
 use tradewind_replication::protection::host_index::HostIndex;
-use tradewind_rules::wire::balance_use::StickyUse;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::balance_use::StickyUse;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::formats::changed;
 use crate::rules_by_host::{RuleCategory, RulesByHost};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use imbl::OrdMap;
-use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
+use tradewind_control::messages::rules::scope::{rule_scope, site_scope};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
@@ -12,7 +12,7 @@ use tradewind_model::protocol::purge::Purge;
 use tradewind_model::rule::HostPattern;
 use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_replication::protection::scope::Scope;
-use tradewind_rules::wire::version::RuleVersions;
+use tradewind_rules::documents::version::RuleVersions;
 
 /// The maximum number of hosts that one warning names.
 const MAX_NAMED_HOSTS: usize = 10;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use tradewind_control::wire::certificate_proto::decode;
+use tradewind_control::messages::certificate_proto::decode;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::certificate::{
     AcmeAccount, CertificateRecord, FleetCertificate, ManagedName, Upload,

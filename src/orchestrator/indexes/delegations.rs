@@ -5,8 +5,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::{Finding, NextStep, named};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
-use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::version::RuleVersions;
+use tradewind_rules::documents::named_hosts::NamedHosts;
+use tradewind_rules::documents::version::RuleVersions;
 
 #[derive(Clone, Default)]
 pub(crate) struct Delegations(pub(super) OrdMap<RuleId, Role>);
@@ -60,7 +60,7 @@ impl Delegations {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
-    use tradewind_rules::wire::document::rule_data_from_json;
+    use tradewind_rules::documents::document::rule_data_from_json;
 
     use super::*;
 

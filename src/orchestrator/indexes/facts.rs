@@ -12,7 +12,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
-use tradewind_rules::wire::version::RuleVersions;
+use tradewind_rules::documents::version::RuleVersions;
 
 use super::cached_hosts::CachingRules;
 use super::delegations::Delegations;

@@ -12,9 +12,9 @@ use tradewind_model::rule::outline::Outline;
 use tradewind_monitor::fleet::followers::Followers;
 use tradewind_monitor::fleet::problem::named;
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::format::newest_feature;
-use tradewind_rules::wire::protection::format_already_lacking;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::format::newest_feature;
+use tradewind_rules::documents::protection::format_already_lacking;
+use tradewind_rules::documents::version::RuleVersion;
 
 /// A rule has a field that some nodes do not know. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -14,7 +14,7 @@ use tradewind_model::protocol::follow::Hello;
 use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::outline::{Outline, host_text};
 use tradewind_monitor::fleet::followers::Followers;
-use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
+use tradewind_rules::documents::version::{RuleVersion, RuleVersions};
 
 use super::formats::selects;
 use super::ledger_index::LedgerIndex;

@@ -4,7 +4,7 @@ use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::WallTime;
-use tradewind_rules::wire::version::RuleVersions;
+use tradewind_rules::documents::version::RuleVersions;
 
 /// The hosts of each maintenance rule, and when the rule last changed.
 #[derive(Clone, Default)]

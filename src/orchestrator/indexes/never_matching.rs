@@ -19,9 +19,9 @@ use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::{Finding, NextStep};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_replication::protection::loss::{UNENFORCED_REMEDY, unenforced_protection};
-use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::pools::is_same_route;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::document::decode_rule_data;
+use tradewind_rules::documents::pools::is_same_route;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::view::PublishedView;
 

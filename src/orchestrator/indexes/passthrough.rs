@@ -21,9 +21,9 @@ use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::Intent;
 use tradewind_replication::protection::host_index::HostIndex;
+use tradewind_rules::documents::document::decode_rule_data;
+use tradewind_rules::documents::version::{RuleVersion, RuleVersions};
 use tradewind_rules::filters::connections::ConnectionCheck;
-use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
 
 const CLOSED_REMEDY: &str = "exempt the rule using the filter's `when` or the site's match.ports, or restrict access by \
      IP address only";

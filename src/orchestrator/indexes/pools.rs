@@ -21,8 +21,8 @@ use tradewind_monitor::fleet::problem::{Finding, NextStep, named};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::pools::{HomeRule, PoolUse};
-use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
+use tradewind_rules::documents::pools::{HomeRule, PoolUse};
+use tradewind_rules::documents::version::{RuleVersion, RuleVersions};
 
 /// How long the rules of different `home` regions may differ before a warning. They differ for a
 /// while whenever a change is deployed to one cluster after another.

@@ -15,9 +15,9 @@ use tradewind_monitor::fleet::problem::Finding;
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
-use tradewind_rules::wire::rollout_proto::newest;
-use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
+use tradewind_rules::documents::port_claims::{PortClaim, PortConflict};
+use tradewind_rules::documents::rollout_proto::newest;
+use tradewind_rules::documents::version::{RuleVersion, RuleVersions};
 
 use super::formats::{changed, held_data};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdMap;
-use tradewind_control::wire::rules::scope;
+use tradewind_control::messages::rules::scope;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
@@ -32,9 +32,9 @@ use tradewind_replication::protection::auth_services::{
 use tradewind_replication::protection::host_index::HostIndex;
 use tradewind_replication::protection::loss::{FilterComparison, Loss, lost_protection};
 use tradewind_replication::protection::scope::ServedHosts;
-use tradewind_rules::wire::rollout_proto;
-use tradewind_rules::wire::rollout_proto::StagedData;
-use tradewind_rules::wire::version::{RuleVersion, RuleVersions};
+use tradewind_rules::documents::rollout_proto;
+use tradewind_rules::documents::rollout_proto::StagedData;
+use tradewind_rules::documents::version::{RuleVersion, RuleVersions};
 
 use super::formats::held_data;
 use crate::rules_by_host::{RuleCategory, RulesByHost};

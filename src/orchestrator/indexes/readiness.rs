@@ -1,7 +1,7 @@
 //! The `ready` rules and the drains of the ledger.
 
 use imbl::OrdMap;
-use tradewind_control::wire::rules::readiness::{
+use tradewind_control::messages::rules::readiness::{
     NoHealthCheck, check_health_checks, drain, ready_rule,
 };
 use tradewind_model::ids::RuleId;
@@ -9,7 +9,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::readiness::Drain;
 use tradewind_monitor::problems::readiness::{DrainedRegion, ReadyRule};
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::version::RuleVersions;
+use tradewind_rules::documents::version::RuleVersions;
 
 use crate::store::Store;
 

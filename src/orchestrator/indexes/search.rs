@@ -4,12 +4,12 @@
 
 use std::sync::Mutex;
 
-use tradewind_control::wire::fleet::rules::search_text;
-use tradewind_control::wire::fleet::selection::FleetSelection;
+use tradewind_control::messages::fleet::rules::search_text;
+use tradewind_control::messages::fleet::selection::FleetSelection;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
-use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::documents::document::decode_rule_data;
 
 use super::ledger_index::LedgerIndex;
 

@@ -12,9 +12,9 @@ use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::HostPattern;
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::rollout_proto::newest;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::named_hosts::NamedHosts;
+use tradewind_rules::documents::rollout_proto::newest;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::admitted_certificates;
 use crate::rules_by_host::{RuleCategory, RulesByHost};

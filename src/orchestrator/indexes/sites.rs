@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use tradewind_control::wire::fleet::protection::SiteSummary;
-use tradewind_control::wire::rules::scope::rule_scope;
+use tradewind_control::messages::fleet::protection::SiteSummary;
+use tradewind_control::messages::rules::scope::rule_scope;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
@@ -16,8 +16,8 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_replication::protection::scope::Scope;
-use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::document::decode_rule_data;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::ledger_index::LedgerIndex;
 

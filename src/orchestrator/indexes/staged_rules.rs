@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use tradewind_control::wire::fleet::document::changes::RolloutEntry;
+use tradewind_control::messages::fleet::document::changes::RolloutEntry;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
@@ -14,8 +14,8 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::rollout::Rollout;
-use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::rollout_proto::{StagedData, decode};
+use tradewind_rules::documents::document::decode_rule_data;
+use tradewind_rules::documents::rollout_proto::{StagedData, decode};
 
 use super::ledger_index::LedgerIndex;
 use super::rollout_settings::RolloutSetting;

@@ -12,7 +12,7 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::{Rule, Target};
 use tradewind_monitor::traffic::overview::{Overview, Rules};
-use tradewind_rules::wire::document::decode_rule_data;
+use tradewind_rules::documents::document::decode_rule_data;
 
 use super::ledger_index::LedgerIndex;
 

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tradewind_control::wire::rules::safety::facts::SafetyFacts;
-use tradewind_control::wire::rules::safety::hazard::{Hazard, hazards, of_settings};
-use tradewind_control::wire::rules::safety::upgrade::{
+use tradewind_control::messages::rules::safety::facts::SafetyFacts;
+use tradewind_control::messages::rules::safety::hazard::{Hazard, hazards, of_settings};
+use tradewind_control::messages::rules::safety::upgrade::{
     SAFE_DEFAULTS_FORMAT, UpgradeChange, upgrade_changes,
 };
-use tradewind_control::wire::rules::safety::write_check::is_synced;
+use tradewind_control::messages::rules::safety::write_check::is_synced;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
@@ -23,7 +23,7 @@ use tradewind_monitor::fleet::followers::Followers;
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::{ClauseRole, Finding, named};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::ledger_index::LedgerIndex;
 use crate::view::PublishedView;

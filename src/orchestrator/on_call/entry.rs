@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::{Finding, Urgency, named, problem_id};

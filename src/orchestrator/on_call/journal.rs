@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::paging::Resolution;
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::paging::Resolution;
 use tradewind_model::ids::RuleId;
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::Finding;

@@ -1,8 +1,8 @@
 //! The JSON that `--notify` posts: fields for programs, or the body that a chat service shows.
 
 use serde_json::{Value, json};
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::paging::Resolution;
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::paging::Resolution;
 use tradewind_model::text::invisible::is_invisible;
 use tradewind_model::words;
 use tradewind_monitor::fleet::node_state::Severity;

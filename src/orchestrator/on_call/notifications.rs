@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::paging::{Notification, Resolution};
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::paging::{Notification, Resolution};
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::Urgency;
 

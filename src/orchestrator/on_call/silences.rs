@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
-use tradewind_control::wire::paging::SilenceScope;
+use tradewind_control::messages::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_control::messages::paging::SilenceScope;
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 
 use super::entry::JournalEntry;

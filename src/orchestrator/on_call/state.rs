@@ -9,8 +9,8 @@ use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
-use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
-use tradewind_control::wire::paging::{Notification, Paging};
+use tradewind_control::messages::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_control::messages::paging::{Notification, Paging};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_monitor::fleet::node_state::Severity;

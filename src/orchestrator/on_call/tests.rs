@@ -2,8 +2,8 @@
 
 use rand::RngExt;
 use tempfile::TempDir;
-use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
-use tradewind_control::wire::paging::Paging;
+use tradewind_control::messages::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_control::messages::paging::Paging;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::{Finding, Harm, Urgency};

@@ -22,7 +22,7 @@ use tradewind_monitor::rollout::stages::{Member, Step};
 use tradewind_monitor::rollout::stats::NodeStats;
 use tradewind_replication::commits::write::{Intent, Write};
 use tradewind_replication::commits::write_error::{FaultKind, WriteError};
-use tradewind_rules::wire::rollout_proto::{StagedData, encode};
+use tradewind_rules::documents::rollout_proto::{StagedData, encode};
 
 use super::status::{RunningRollout, documents, under_way};
 use crate::command::DriverError;

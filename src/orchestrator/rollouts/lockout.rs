@@ -3,8 +3,8 @@
 
 use tradewind_monitor::rollout::decision::lockout;
 use tradewind_monitor::rollout::stats::NodeStats;
-use tradewind_rules::wire::rollout_proto::rollout_of;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::rollout_proto::rollout_of;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::indexes::staged_rules::{RolloutRules, RuleInRollout};
 use crate::records::LedgerRecords;

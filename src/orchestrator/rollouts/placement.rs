@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_control::wire::rules::readiness::{drain, ready_rule};
+use tradewind_control::messages::rules::readiness::{drain, ready_rule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Body;
@@ -19,8 +19,8 @@ use tradewind_model::rule::outline::RuleChange;
 use tradewind_model::rule::rollout::Rollout;
 use tradewind_replication::commits::write::Intent;
 use tradewind_replication::protection::order::prerequisites;
-use tradewind_rules::wire::rollout_proto::decode;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::rollout_proto::decode;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::indexes::staged_rules::RolloutRules;
 

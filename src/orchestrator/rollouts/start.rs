@@ -11,8 +11,8 @@ use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_monitor::rollout::stages::next;
 use tradewind_replication::commits::write::Write;
-use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::rollout_proto::{StagedData, encode};
+use tradewind_rules::documents::document::decode_rule_data;
+use tradewind_rules::documents::rollout_proto::{StagedData, encode};
 
 use super::placement::{Placed, RolloutPlacement, Unplaceable, place_rules};
 use crate::fleet::state::FleetState;

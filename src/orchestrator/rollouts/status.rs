@@ -1,7 +1,7 @@
 //! A rollout as people see it: for `rollout status` and for the dashboard.
 
+use tradewind_control::messages::fleet::document::changes::RolloutEntry;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::fleet::document::changes::RolloutEntry;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::rollout::RolloutState;
 use tradewind_monitor::rollout::decision::{Decision, Situation, decide};

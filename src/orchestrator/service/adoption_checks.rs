@@ -12,7 +12,7 @@ use tradewind_model::protocol::follow::{Settled, SettledOutcome};
 use tradewind_model::protocol::group::GroupName;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_rules::wire::document::rule_to_proto;
+use tradewind_rules::documents::document::rule_to_proto;
 
 use super::permissions::CallerPermissions;
 use crate::records::LedgerRecords;

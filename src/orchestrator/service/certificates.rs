@@ -19,7 +19,7 @@ use tradewind_proto::v1::{
     RenewCertificateRequest, RenewCertificateResponse, RequestCertificateRequest,
     RequestCertificateResponse,
 };
-use tradewind_rules::schema::text::host_pattern;
+use tradewind_rules::syntax::text::host_pattern;
 
 use super::grpc_connection::GrpcConnectInfo;
 use super::permissions::CallerPermissions;

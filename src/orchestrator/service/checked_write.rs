@@ -1,13 +1,13 @@
 //! Commits a client's write, and collects the warnings for its author.
 
+use tradewind_control::messages::rules::relay_use::relay_use;
+use tradewind_control::messages::rules::safety::write_check::check_write;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::rules::relay_use::relay_use;
-use tradewind_control::wire::rules::safety::write_check::check_write;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_monitor::problems::relay_warnings::{RelayUse, relay_warnings};
 use tradewind_monitor::protection_warnings::Warning;
 use tradewind_replication::commits::write::{Intent, Write, WriteResponse};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::command::{DriverCommand, DriverError};
 use crate::fleet::state::{FleetState, relay_regions};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use tradewind_control::messages::admin_proto as words;
+use tradewind_control::messages::commit_note::note_from_headers;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::admin_proto as words;
-use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_monitor::fleet::followers::Follower;
@@ -18,7 +18,7 @@ use tradewind_proto::v1::{
 };
 use tradewind_replication::commits::recovery::{AcceptedLosses, Recovered};
 use tradewind_replication::commits::write::{Intent, Write};
-use tradewind_rules::wire::rollout_proto::without_rollout;
+use tradewind_rules::documents::rollout_proto::without_rollout;
 
 use super::Reply;
 use super::checked_write::{Provenance, write_and_warn};

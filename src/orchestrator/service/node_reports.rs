@@ -9,11 +9,11 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-use tradewind_control::port::background;
-use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::node_reports_proto::{
+use tradewind_control::messages::node_reports_proto::{
     NodeReport, node_report_message, passed_on_heartbeat, purges_message, state_message,
 };
+use tradewind_control::port::background;
+use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::FromNode;

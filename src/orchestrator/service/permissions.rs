@@ -14,9 +14,9 @@ use tradewind_model::ledger::record::Body;
 use tradewind_model::rule::HostPattern;
 use tradewind_proto::v1 as proto;
 use tradewind_replication::commits::write::Intent;
-use tradewind_rules::wire::named_hosts::NamedHosts;
-use tradewind_rules::wire::secrets::hide;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::named_hosts::NamedHosts;
+use tradewind_rules::documents::secrets::hide;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::host_claim::{HostClaim, refuse_certificates};
 use crate::records::LedgerRecords;

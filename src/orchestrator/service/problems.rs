@@ -2,10 +2,10 @@
 
 use serde::Deserialize;
 use tonic::{Request, Response, Status};
+use tradewind_control::messages::fleet::document::problems::Silence;
+use tradewind_control::messages::paging::SilenceScope;
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::fleet::document::problems::Silence;
-use tradewind_control::wire::paging::SilenceScope;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1::problem_service_server::ProblemService;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use tradewind_control::messages::purges::request::PurgeRequest;
+use tradewind_control::messages::purges::response::{LISTED_PURGES, list_message};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::purge_permissions::limit_purges;
-use tradewind_control::wire::purges::request::PurgeRequest;
-use tradewind_control::wire::purges::response::{LISTED_PURGES, list_message};
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::purge_service_server::PurgeService;
 

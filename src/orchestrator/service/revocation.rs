@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tonic::Status;
-use tradewind_control::wire::token_proto::token_message;
+use tradewind_control::messages::token_proto::token_message;
 use tradewind_identity::token_record::{TokenRecord, TokenState};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::marks::{
@@ -12,7 +12,7 @@ use tradewind_model::ledger::marks::{
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::protocol::group::GroupName;
 use tradewind_proto::v1::{RevokeGroupRequest, RevokeGroupResponse, RevokeRequest, RevokeResponse};
-use tradewind_rules::schema::problems::closest;
+use tradewind_rules::syntax::problems::closest;
 
 use super::group_identity::group_name;
 use super::identity::Identities;

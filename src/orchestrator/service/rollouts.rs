@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tonic::{Code, Request, Response, Status};
+use tradewind_control::messages::admin_proto as words;
+use tradewind_control::messages::commit_note::note_from_headers;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::admin_proto as words;
-use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::reports::traffic::{RequestStats, Requests};
 use tradewind_model::rule::rollout::{Rollout, RolloutState, Stage, Unclear};
@@ -19,8 +19,8 @@ use tradewind_proto::v1::{
     StageRulesResponse,
 };
 use tradewind_replication::commits::write::Write;
-use tradewind_rules::schema::quantity::parse_duration;
-use tradewind_rules::wire::rollout_proto::read_unclear;
+use tradewind_rules::documents::rollout_proto::read_unclear;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 use super::Reply;
 use super::checked_write::{Provenance, write_and_warn};

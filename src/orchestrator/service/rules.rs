@@ -13,12 +13,12 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
+use tradewind_control::messages::admin_proto as words;
+use tradewind_control::messages::commit_note::{is_restoring, note_from_headers};
 use tradewind_control::port::background;
 use tradewind_control::port::bodies::HeldBody;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::admin_proto as words;
-use tradewind_control::wire::commit_note::{is_restoring, note_from_headers};
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
@@ -38,9 +38,9 @@ use tradewind_proto::v1::{
 use tradewind_replication::commits::sequencer::Write;
 use tradewind_replication::commits::write::Outcome;
 use tradewind_replication::commits::write_error::{FaultKind, WriteError};
-use tradewind_rules::schema::problems::Problems;
-use tradewind_rules::schema::read_state::ReadState;
-use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::documents::rollout_proto::rollout_of;
+use tradewind_rules::syntax::problems::Problems;
+use tradewind_rules::syntax::read_state::ReadState;
 use tradewind_telemetry::tracer::Tracer;
 
 use self::watch::{WatchSession, Watched};

@@ -5,14 +5,14 @@ use std::collections::HashMap;
 
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
-use tradewind_control::wire::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
+use tradewind_control::messages::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
 use tradewind_identity::grant::REVOKED_CERTIFICATE;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::Position;
 use tradewind_proto::error::WireError;
 use tradewind_replication::commits::recovery::RecoverError;
 use tradewind_replication::commits::write_error::{Fault, FaultKind, Faults, WriteError};
-use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::syntax::problems::Problems;
 
 use crate::command::DriverError;
 use crate::indexes::ports::PortError;
@@ -245,7 +245,7 @@ const MESSAGE_BYTES: usize = 1 << 10;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
     use super::*;
 

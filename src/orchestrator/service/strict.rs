@@ -20,8 +20,8 @@ use tonic::server::NamedService;
 use tower::Service;
 use tradewind_control::port::bodies::{BodyMemory, BodyReadError};
 use tradewind_model::limits;
-use tradewind_rules::wire::counted::check_request;
-use tradewind_rules::wire::unknown_fields::request_unknown_fields;
+use tradewind_rules::documents::counted::check_request;
+use tradewind_rules::documents::unknown_fields::request_unknown_fields;
 
 use super::status;
 

@@ -1,8 +1,8 @@
 //! The service that receives the heartbeats of `sync`.
 
 use tonic::{Request, Response, Status};
+use tradewind_control::messages::sync_source::read_heartbeat;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::sync_source::read_heartbeat;
 use tradewind_model::protocol::sync_source::Marker;
 use tradewind_proto::v1::sync_service_server::SyncService;
 use tradewind_proto::v1::{SendHeartbeatRequest, SendHeartbeatResponse};

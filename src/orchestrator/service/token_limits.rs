@@ -16,9 +16,9 @@ use tradewind_model::limits;
 use tradewind_model::protocol::group::GROUP_PREFIX;
 use tradewind_model::rule::HostPattern;
 use tradewind_proto::v1::CreateTokenRequest;
-use tradewind_rules::schema::problems::quoted;
-use tradewind_rules::schema::section::Normal;
-use tradewind_rules::schema::text;
+use tradewind_rules::syntax::problems::quoted;
+use tradewind_rules::syntax::section::Normal;
+use tradewind_rules::syntax::text;
 
 use crate::identity::{ClusterIdentity, LOCAL};
 

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use tonic::{Request, Status};
+use tradewind_control::messages::token_proto::{encode, token_message, token_records};
 use tradewind_control::port::caller::Caller;
-use tradewind_control::wire::token_proto::{encode, token_message, token_records};
 use tradewind_identity::grant::Grant;
 use tradewind_identity::name::{Identity, Role};
 use tradewind_identity::token_record::{TokenRecord, TokenState};

@@ -12,8 +12,8 @@ use tradewind_model::limits;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::tls::upload::CertificatePair;
 use tradewind_proto::v1::{PutCertificateRequest, RemoveUploadsRequest, UploadStatus};
-use tradewind_rules::schema::section::Normal;
-use tradewind_rules::schema::text::host_pattern;
+use tradewind_rules::syntax::section::Normal;
+use tradewind_rules::syntax::text::host_pattern;
 
 use super::permissions::CallerPermissions;
 use super::status;

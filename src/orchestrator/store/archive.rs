@@ -8,7 +8,7 @@ use redb::{
     AccessGuard, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
     StorageError, TableDefinition, WriteTransaction,
 };
-use tradewind_control::wire::ledger_proto as coding;
+use tradewind_control::messages::ledger_proto as coding;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::storage::format::open_table;

@@ -10,7 +10,7 @@ use tradewind_monitor::fleet::problem::{Finding, NextStep};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_platform::storage::format::open_table;
 use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::error::StoreError;
 use super::{CommitGroup, Store};

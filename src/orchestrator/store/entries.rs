@@ -2,7 +2,7 @@
 //! starts.
 
 use redb::ReadableTable;
-use tradewind_control::wire::log_proto::encode_entry;
+use tradewind_control::messages::log_proto::encode_entry;
 use tradewind_replication::commits::history_entry::RuleHistoryEntry;
 use tradewind_replication::commits::log_entry::LogEntry;
 

@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
-use tradewind_control::wire::commit_note::{decode_noted, encode_noted};
-use tradewind_control::wire::ledger_proto::decode_record;
+use tradewind_control::messages::commit_note::{decode_noted, encode_noted};
+use tradewind_control::messages::ledger_proto::decode_record;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
 use tradewind_replication::commits::history_entry::{HistoryKind, RuleHistoryEntry};
-use tradewind_rules::wire::rollout_proto::{rollout_of, versions};
+use tradewind_rules::documents::rollout_proto::{rollout_of, versions};
 
 use super::error::StoreError;
 use super::{RECORDS, Store, corrupt};

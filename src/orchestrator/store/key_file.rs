@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use rand::TryRng;
 use rand::rngs::SysRng;
-use tradewind_control::wire::certificate_proto::{
+use tradewind_control::messages::certificate_proto::{
     decode_previous_account_key, encode_previous_account_key,
 };
-use tradewind_control::wire::ledger_proto::{decode_key_link, encode_key_link};
+use tradewind_control::messages::ledger_proto::{decode_key_link, encode_key_link};
 use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::{KeyLink, PrivateKey, Signature};

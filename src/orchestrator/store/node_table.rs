@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use redb::{
     ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction,
 };
-use tradewind_control::wire::stream::follow_proto::{decode_hello, encode_hello};
+use tradewind_control::messages::stream::follow_proto::{decode_hello, encode_hello};
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::protocol::follow::Hello;

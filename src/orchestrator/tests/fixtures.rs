@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
-use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_control::messages::stream::follow_proto::{OrchestratorReader, follow_requests};
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::delta::{Delta, Refusal};
@@ -53,8 +53,8 @@ pub(super) fn rule(id: &str, port: u16) -> proto::Rule {
         "match": { "hosts": ["shop.example.com"] },
         "targets": [{ "url": format!("http://127.0.0.1:{port}") }],
     });
-    let parsed = tradewind_rules::wire::document::rule_data_from_json(id, &data).unwrap();
-    tradewind_rules::wire::document::rule_to_proto(&parsed.id, &parsed.data).unwrap()
+    let parsed = tradewind_rules::documents::document::rule_data_from_json(id, &data).unwrap();
+    tradewind_rules::documents::document::rule_to_proto(&parsed.id, &parsed.data).unwrap()
 }
 
 pub(super) fn put(id: &str, port: u16) -> proto::PutRuleRequest {

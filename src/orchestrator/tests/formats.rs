@@ -6,9 +6,9 @@ use tradewind_model::release::LOWEST_RULE_FORMAT;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
-use tradewind_rules::wire::document::{ParsedRule, rule_to_proto, rules_from_yaml_or_json};
-use tradewind_rules::wire::fields::FEATURES;
-use tradewind_rules::wire::format::newest_feature;
+use tradewind_rules::documents::document::{ParsedRule, rule_to_proto, rules_from_yaml_or_json};
+use tradewind_rules::documents::fields::FEATURES;
+use tradewind_rules::documents::format::newest_feature;
 
 use super::fixtures::{Node, channel, rules, start};
 use crate::Orchestrator;

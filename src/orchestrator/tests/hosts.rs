@@ -17,7 +17,7 @@ use tradewind_model::ledger::writer::{WriterCertificate, WriterSignature};
 use tradewind_model::moment::WallTime;
 use tradewind_replication::commits::sequencer::Commits;
 use tradewind_replication::commits::write::{Intent, Write};
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 use tradewind_test_support::seeds;
 
 use super::fixtures::{node_key, start};

@@ -9,8 +9,8 @@ use bytes::BytesMut;
 use tokio::sync::oneshot;
 use tonic::Code;
 use tonic_types::StatusExt;
-use tradewind_control::wire::admin_proto::write_from_put;
-use tradewind_control::wire::peer::pull::encode_pull_frame;
+use tradewind_control::messages::admin_proto::write_from_put;
+use tradewind_control::messages::peer::pull::encode_pull_frame;
 use tradewind_model::ids::Epoch;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator, PullFrame};
@@ -19,7 +19,7 @@ use tradewind_proto::v1::{
     GetRuleHistoryRequest, GetRuleRequest, HistoricRule, ListArchivedRequest, RecoverRequest,
     RecoverResponse, RestoreArchivedRequest,
 };
-use tradewind_rules::schema::read_state::ReadState;
+use tradewind_rules::syntax::read_state::ReadState;
 
 use super::fixtures::{Node, channel, eventually, put, rules, start};
 use crate::Orchestrator;

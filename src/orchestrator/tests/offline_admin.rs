@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use axum::routing::get;
-use tradewind_control::wire::peer::pull::encode_pull_frame;
+use tradewind_control::messages::peer::pull::encode_pull_frame;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_replication::commits::recovery::RecoverError;

@@ -10,8 +10,8 @@ use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 use tradewind_proto::v1::rule_write;
 use tradewind_replication::commits::write::{Intent, Write};
-use tradewind_rules::wire::document::{rule_data_from_json, rule_to_proto};
-use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::documents::document::{rule_data_from_json, rule_to_proto};
+use tradewind_rules::documents::rollout_proto::rollout_of;
 
 use super::fixtures::{Node, channel, eventually, rules, start};
 use crate::problems::all_problems;

@@ -16,7 +16,7 @@ use tradewind_model::rule::rollout::Rollout;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 use tradewind_proto::v1::rule_write;
-use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::documents::rollout_proto::rollout_of;
 
 use super::fixtures::{Node, TEST_TIMEOUT, channel, eventually, put, rule, rules, start};
 use crate::indexes::staged_rules::RuleInRollout;

@@ -7,9 +7,9 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tonic::{Code, Status};
+use tradewind_control::messages::token_proto::token_records;
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::host_permissions::refuse_changes;
-use tradewind_control::wire::token_proto::token_records;
 use tradewind_identity::grant::Grant;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_writer;
@@ -17,7 +17,7 @@ use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{
     CreateGroupTokenRequest, CreateTokenRequest, ListTokensRequest, RevokeRequest,
 };
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
 use tradewind_test_support::seeds;
 
 use super::cluster::{Cluster, with_token};

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
-use tradewind_control::wire::commit_note::mark_restoring;
-use tradewind_control::wire::rules::safety::upgrade::SAFE_DEFAULTS_FORMAT;
+use tradewind_control::messages::commit_note::mark_restoring;
+use tradewind_control::messages::rules::safety::upgrade::SAFE_DEFAULTS_FORMAT;
 use tradewind_model::samples;
 use tradewind_monitor::fleet::problem::{Finding, Urgency};
 use tradewind_monitor::fleet::problem_kind::ProblemKind;

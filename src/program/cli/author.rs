@@ -2,7 +2,7 @@
 
 use clap::Args;
 use http::HeaderName;
-use tradewind_control::wire::commit_note::note_headers;
+use tradewind_control::messages::commit_note::note_headers;
 use tradewind_model::ledger::commit_note::CommitNote;
 
 /// For commands that write rules.

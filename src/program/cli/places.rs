@@ -3,7 +3,7 @@
 //! A locality is a set of targets in one region that are about equally far from the node.
 
 use tradewind_client::output;
-use tradewind_rules::wire::explanation::PlaceEntry;
+use tradewind_rules::documents::explanation::PlaceEntry;
 
 use crate::cli::json::or_dash;
 

@@ -13,7 +13,7 @@ use toml::{Table, Value};
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
-use tradewind_rules::schema::problems::did_you_mean;
+use tradewind_rules::syntax::problems::did_you_mean;
 
 use super::syntax_hints::flag_meant;
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::net::sockets::all_interfaces;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 /// Reads the address of a listener: `ADDRESS:PORT`, `localhost:PORT`, or `:PORT` for all
 /// interfaces.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use clap::{Arg, Command};
-use tradewind_rules::schema::problems::closest;
+use tradewind_rules::syntax::problems::closest;
 
 const PREFIX: &str = "TRADEWIND_";
 

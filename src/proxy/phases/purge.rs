@@ -11,7 +11,7 @@ use tradewind_matching::matcher::MatchInput;
 use tradewind_model::network::Network;
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::rule::HostPattern;
-use tradewind_rules::schema::text::host_pattern;
+use tradewind_rules::syntax::text::host_pattern;
 
 use crate::cache::policy::purge_request;
 use crate::exchange::Exchange;

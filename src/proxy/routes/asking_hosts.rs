@@ -137,7 +137,7 @@ fn key(host: &HostPattern) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use tradewind_rules::wire::document::rule_data_from_json;
+    use tradewind_rules::documents::document::rule_data_from_json;
 
     use super::*;
 

@@ -25,8 +25,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, Alternative, Filter, Rule};
+use tradewind_rules::documents::readable_part::ReadablePart;
 use tradewind_rules::filters::ActiveFilters;
-use tradewind_rules::wire::readable_part::ReadablePart;
 
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use crate::routes::asking_hosts::AskingHosts;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use tradewind_model::network::Network;
 use tradewind_platform::dns;
 use tradewind_platform::http_client::dialer::AddressFilter;
-use tradewind_rules::wire::schema::target_url::never_a_target;
+use tradewind_rules::documents::sections::target_url::never_a_target;
 
 use crate::transport::failure::RequestFailure;
 use crate::upstream::endpoint::Endpoint;

@@ -10,8 +10,8 @@ use tradewind_model::login::{KeySource, User};
 use tradewind_model::rule::Rule;
 
 use super::sign_in::SignInUrl;
-use crate::schema::problems::{InvalidValue, quoted};
-use crate::schema::text;
+use crate::syntax::problems::{InvalidValue, quoted};
+use crate::syntax::text;
 
 /// An authentication method. A request has to pass all methods of its rule and sites.
 #[derive(Debug)]

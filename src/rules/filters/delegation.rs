@@ -11,9 +11,9 @@ use tradewind_model::rule::{FilterSettings, Rule, same};
 use super::header_spelling::is_read_as;
 use super::received_request::ReceivedRequest;
 use crate::identity_items::NotSingle;
-use crate::schema::problems::Findings;
-use crate::schema::section::{Parser, Section};
-use crate::schema::text::rule_id;
+use crate::syntax::problems::Findings;
+use crate::syntax::section::{Parser, Section};
+use crate::syntax::text::rule_id;
 
 /// How a rule delegates requests. A rule has at most one such filter, because a replay could
 /// otherwise lead from one cell to another.

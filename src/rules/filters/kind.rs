@@ -7,9 +7,9 @@ use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter};
 
 use super::active::Activate;
-use crate::schema::problems::Findings;
-use crate::schema::read_state::ReadState;
-use crate::schema::section::Section;
+use crate::syntax::problems::Findings;
+use crate::syntax::read_state::ReadState;
+use crate::syntax::section::Section;
 
 /// A kind of filter. A new kind also needs a rule format in `wire/fields.rs`.
 pub struct FilterKind {

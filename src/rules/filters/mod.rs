@@ -59,10 +59,10 @@ pub use self::source::{FilterSource, SourcedStep};
 pub use self::template::show as shown;
 pub(crate) use self::template::{has_named_value, has_only_placeholders};
 pub use self::vary::{vary_by, vary_by_templates};
-use crate::schema::conditions;
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode};
-use crate::schema::section::Section;
-use crate::schema::tree::Tree;
+use crate::syntax::conditions;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode};
+use crate::syntax::section::Section;
+use crate::syntax::tree::Tree;
 
 /// Reads the `filters` list of a rule.
 pub(crate) fn read(
@@ -175,7 +175,7 @@ const MAX_FILTERS: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::descriptor::MESSAGES;
+    use crate::syntax::descriptor::MESSAGES;
 
     #[test]
     fn filter_kinds_match_protobuf_fields() {

@@ -3,9 +3,9 @@
 
 use std::borrow::Cow;
 
-use crate::schema::problems::{InvalidValue, quoted};
-use crate::schema::section::Normal;
-use crate::schema::text;
+use crate::syntax::problems::{InvalidValue, quoted};
+use crate::syntax::section::Normal;
+use crate::syntax::text;
 
 /// Schemes that never appear in an `Origin` header. Pages from files send `null`, and a WebSocket
 /// sends the origin of its page.

@@ -7,9 +7,9 @@ use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::schema::problems::{InvalidValue, quoted};
-use crate::schema::section::Normal;
-use crate::schema::text;
+use crate::syntax::problems::{InvalidValue, quoted};
+use crate::syntax::section::Normal;
+use crate::syntax::text;
 
 /// The characters to percent-encode: all except the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

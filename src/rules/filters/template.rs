@@ -11,9 +11,9 @@ use tradewind_model::rule::{RequestValue, TemplatePart};
 
 use super::kind::RuleMatch;
 use super::received_request::ReceivedRequest;
-use crate::schema::problems::{InvalidValue, closest, quoted};
-use crate::schema::section::Normal;
-use crate::schema::{text, variable};
+use crate::syntax::problems::{InvalidValue, closest, quoted};
+use crate::syntax::section::Normal;
+use crate::syntax::{text, variable};
 
 /// Parses a template. `matching` lists the captured groups that it may use.
 pub(super) fn parse(

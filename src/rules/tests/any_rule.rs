@@ -16,15 +16,15 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Map, Value, json};
 use tradewind_test_support::repository_path;
 
-use crate::schema::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageType, rule_data};
-use crate::schema::problems::{Findings, Problem};
-use crate::schema::read_state::ReadState;
-use crate::schema::section::pointer_to;
-use crate::schema::tree::Tree;
+use crate::documents::sections::read_data;
+use crate::documents::text::parse_text;
+use crate::syntax::descriptor::{FieldDescriptor, FieldKind, MESSAGES, MessageType, rule_data};
+use crate::syntax::problems::{Findings, Problem};
+use crate::syntax::read_state::ReadState;
+use crate::syntax::section::pointer_to;
+use crate::syntax::tree::Tree;
 use crate::tests::manual_examples::EXAMPLES;
 use crate::tests::schema_fields::SchemaField;
-use crate::wire::schema::read_data;
-use crate::wire::text::parse_text;
 
 /// The data of any valid rule.
 pub(crate) fn any_rule() -> impl Strategy<Value = Value> {

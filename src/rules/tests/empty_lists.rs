@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::schema::problems::Problems;
-use crate::schema::read_state::ReadState;
-use crate::wire::document::{
+use crate::documents::document::{
     ParsedRule, decode_rule_data, read_file, rule_data_from_json, rule_from_proto, rule_to_proto,
     rule_to_yaml, unsafe_settings,
 };
+use crate::syntax::problems::Problems;
+use crate::syntax::read_state::ReadState;
 
 /// Settings in which `@` stands for a list or a map whose omission widens the rule, each with the
 /// empty value of its type.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::schema_fields::{RULE_DATA, SchemaField};
-use crate::schema::tree::Tree;
+use crate::syntax::tree::Tree;
 
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end -->";

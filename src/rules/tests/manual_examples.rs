@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use serde_json::Value;
 use tradewind_test_support::repository_path;
 
-use crate::wire::text::parse_text;
+use crate::documents::text::parse_text;
 
 /// The text of a rule file.
 pub(crate) struct Example {

@@ -8,8 +8,8 @@ use tradewind_model::rule::cache::{CacheFilter, DEFAULT_ERROR_TTL};
 use tradewind_model::rule::{Filter, Rule};
 
 use super::schema_fields::{RULE_DATA, SchemaField};
-use crate::wire::document::rule_data_from_json;
-use crate::wire::text::parse_text;
+use crate::documents::document::rule_data_from_json;
+use crate::documents::text::parse_text;
 
 /// The data of rules that together omit every field that has a default.
 const BARE_RULES: &str = r#"

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::any_rule::for_each_pointer;
-use crate::schema::comments;
-use crate::schema::descriptor::{self, MessageType};
-use crate::schema::problems::{Problem, ProblemCode};
-use crate::wire::document::rules_from_yaml_or_json;
+use crate::documents::document::rules_from_yaml_or_json;
+use crate::syntax::descriptor::MessageType;
+use crate::syntax::problems::{Problem, ProblemCode};
+use crate::syntax::{comments, descriptor};
 
 /// Rules in which `@` stands for the part with the mistake.
 const DATA: &str = "{ id: a, data: { @ } }";

@@ -7,12 +7,12 @@ use proptest::prelude::*;
 use tradewind_test_support::{repository_path, sized};
 
 use super::*;
-use crate::schema::problems::{ProblemCode, Problems};
-use crate::schema::read_state::ReadState;
+use crate::documents::document::read_file;
+use crate::documents::text::parse_text;
+use crate::syntax::problems::{ProblemCode, Problems};
+use crate::syntax::read_state::ReadState;
 use crate::tests::any_rule::{any_rule, for_each_pointer};
 use crate::tests::manual_examples::EXAMPLES;
-use crate::wire::document::read_file;
-use crate::wire::text::parse_text;
 
 static COMPILED: LazyLock<(boon::Schemas, boon::SchemaIndex)> = LazyLock::new(|| {
     let (mut schemas, mut compiler) = (boon::Schemas::new(), boon::Compiler::new());

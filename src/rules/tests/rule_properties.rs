@@ -12,7 +12,7 @@ use proptest::test_runner::TestRunner;
 use serde_json::json;
 
 use super::*;
-use crate::schema::descriptor::{FieldKind, MESSAGES, MessageType};
+use crate::syntax::descriptor::{FieldKind, MESSAGES, MessageType};
 use crate::tests::any_rule::{any_rule, pointers};
 
 /// The fields of a message and of those inside it, as far as the document has them.

@@ -10,8 +10,8 @@ use tradewind_test_support::repository_path;
 use super::field_tables::FieldTables;
 use super::manual_examples::EXAMPLES;
 use super::schema_fields::SchemaField;
-use crate::wire::document::rules_from_yaml_or_json;
-use crate::wire::warnings::warnings;
+use crate::documents::document::rules_from_yaml_or_json;
+use crate::documents::warnings::warnings;
 
 const PAGES: [&str; 2] = ["docs/reference/rules.md", "docs/reference/filters.md"];
 const UPDATE_COMMAND: &str = "UPDATE_EXPECT=1 cargo test -p tradewind-rules rules_manual";

@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
+use crate::documents::json_schema::json_schema;
 use crate::filters;
-use crate::schema::descriptor::{MESSAGES, MessageType};
-use crate::wire::json_schema::json_schema;
+use crate::syntax::descriptor::{MESSAGES, MessageType};
 
 /// The definition of a rule's `data`.
 pub(super) const RULE_DATA: &str = "RuleData";

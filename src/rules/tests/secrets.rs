@@ -4,11 +4,11 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::schema::read_state::ReadState;
-use crate::tests::any_rule::any_rule;
-use crate::wire::document::{
+use crate::documents::document::{
     decode_rule_data, read_file, rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
 };
+use crate::syntax::read_state::ReadState;
+use crate::tests::any_rule::any_rule;
 
 fn protected() -> Bytes {
     let users = ["anna:$apr1$a$b", "bob:$5$c$d", "anna:$5$e$f"];

@@ -13,7 +13,7 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_import::docker::containers::{Container, labels_of};
 use tradewind_import::docker::instance::Instance;
 use tradewind_import::translation::Imported;
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
 use super::listing::ContainerListing;
 use crate::api::{Api, ApiRequestError};

@@ -17,7 +17,7 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_import::kubernetes::api::checked::Checked;
 use tradewind_model::text::file_text;
 use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
-use tradewind_rules::wire::text::parse_kubectl_yaml;
+use tradewind_rules::documents::text::parse_kubectl_yaml;
 
 use crate::api::{Api, TokenSource};
 use crate::connection;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tradewind_client::api::FetchedRule;
 use tradewind_import::deny_all;
 use tradewind_import::input_state::InputState;
-use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
+use tradewind_rules::documents::document::{rule_data_from_json, rule_data_to_json};
 
 use super::inherited::{InheritedRules, WantedRule};
 use super::previous_prefixes::find;

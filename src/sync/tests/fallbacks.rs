@@ -1,7 +1,7 @@
 //! What `sync` writes in place of the rules that its token does not allow.
 
 use tradewind_import::input_state::InputState;
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
 use tradewind_rules::word::Word;
 
 use super::*;

@@ -6,7 +6,7 @@ use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::api::object::AnyObject;
 use tradewind_import::kubernetes::{Cluster, PublishedRules};
 use tradewind_import::translation::{Import, Imported};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use super::objects::Objects;
 use super::tests::serve;

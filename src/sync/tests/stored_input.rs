@@ -20,7 +20,7 @@ use tradewind_matching::table::{Route, Table};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::sync_source::{SourceKind, SyncSource};
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 use tradewind_test_support::seeds;
 
 use super::objects::Objects;

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use rand::RngExt;
 use tempfile::TempDir;
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
-use tradewind_control::wire::paging::Paging;
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::paging::Paging;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::traffic::TargetCondition;
 use tradewind_orchestrator::on_call::state::OnCall;

@@ -16,8 +16,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Dashboard, FleetDocument};
+use crate::messages::fleet::selection::FleetSelection;
 use crate::port::{background, event_stream, problem};
-use crate::wire::fleet::selection::FleetSelection;
 
 /// Builds the fleet document as JSON on a blocking thread.
 async fn document(make: &FleetDocument, selection: FleetSelection) -> Bytes {

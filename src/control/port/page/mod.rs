@@ -26,7 +26,7 @@ use http::header::{
 use super::access::{PortAccess, head_of, refused};
 use super::caller::{Caller, Right};
 use super::problem;
-use crate::wire::fleet::selection::FleetSelection;
+use crate::messages::fleet::selection::FleetSelection;
 
 /// Builds the document of `GET /v1/fleet` as JSON.
 pub(crate) type FleetDocument = Arc<dyn Fn(&FleetSelection) -> Bytes + Send + Sync>;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tradewind_rules::filters::kinds::passwords::read_line;
-use tradewind_rules::schema::quantity::show_duration;
+use tradewind_rules::syntax::quantity::show_duration;
 
 use super::config_map::Global;
 use super::settings::NginxSettings;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tradewind_rules::schema::quantity::show_duration;
+use tradewind_rules::syntax::quantity::show_duration;
 
 use super::settings::NginxSettings;
 use crate::draft::Draft;

@@ -15,9 +15,9 @@ use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage};
 use tradewind_model::rule::{Action, Target};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
-use tradewind_rules::wire::rollout_proto;
-use tradewind_rules::wire::rollout_proto::StagedData;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::rollout_proto;
+use tradewind_rules::documents::rollout_proto::StagedData;
 
 use super::*;
 

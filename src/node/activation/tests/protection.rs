@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tradewind_model::lock::Locked;
 use tradewind_proxy::phases::explain::explain;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
+use tradewind_rules::documents::document::{rule_data_from_json, rule_data_to_json};
 use tradewind_test_support::seeds;
 
 use super::*;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tonic::Status;
-use tradewind_control::wire::admin_proto::position_in;
+use tradewind_control::messages::admin_proto::position_in;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::record::Record;
 use tradewind_proto::v1::{ListRulesRequest, ListRulesResponse};
-use tradewind_rules::schema::text::host_pattern;
+use tradewind_rules::syntax::text::host_pattern;
 
 use super::{MAX_PAGE_SIZE, PAGE_BYTES, visible_rule};
 use crate::rules_by_host::RuleCategory;

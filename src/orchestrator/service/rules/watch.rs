@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
-use tradewind_control::wire::admin_proto::{fleet_number, position_in, watch_responses};
+use tradewind_control::messages::admin_proto::{fleet_number, position_in, watch_responses};
 use tradewind_model::ledger::delta::{Changes, Delta};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::record_kind::RecordKind;

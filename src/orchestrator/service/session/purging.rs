@@ -4,7 +4,7 @@
 //! This loop is separate from the sending loop, so that a purge does not wait behind a large delta.
 
 use tonic::Status;
-use tradewind_control::wire::stream::follow_proto::follow_frames;
+use tradewind_control::messages::stream::follow_proto::follow_frames;
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_replication::purges::cursor::Cursor;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
-use tradewind_control::wire::stream::follow_proto::{NodeReader, follow_frames};
+use tradewind_control::messages::stream::follow_proto::{NodeReader, follow_frames};
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::ledger::overrides::Override;

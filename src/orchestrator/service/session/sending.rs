@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
-use tradewind_control::wire::stream::follow_proto::{budget_frame, follow_frames};
+use tradewind_control::messages::stream::follow_proto::{budget_frame, follow_frames};
 use tradewind_model::ledger::head::{Position, SignedHead};
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_replication::commits::fence::{HeadVerdict, judge_head};

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use tonic::Status;
+use tradewind_control::messages::stream::follow_proto::follow_frames;
 use tradewind_control::port::erased_arc::ErasedArc;
-use tradewind_control::wire::stream::follow_proto::follow_frames;
 use tradewind_model::protocol::exchange::FromOrchestrator;
 use tradewind_model::protocol::follow::{Hello, Welcome};
 use tradewind_model::release::LOWEST_RULE_FORMAT;

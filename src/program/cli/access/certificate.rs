@@ -10,7 +10,7 @@ use tradewind_client::output;
 use tradewind_client::output::{Format, say};
 use tradewind_model::ledger::certificate::Challenge;
 use tradewind_model::text::suggested_command::SuggestedCommand;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 use super::uploads::{self, PutArguments, RemoveArguments};
 use crate::cli::connection::FleetArguments;

@@ -4,7 +4,7 @@ use serde_json::json;
 use tradewind_client::api::{ForgottenGroup, OrchestratorClient};
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
-use tradewind_control::wire::groups_proto::GroupRow;
+use tradewind_control::messages::groups_proto::GroupRow;
 use tradewind_model::text::plural::plural;
 
 use crate::cli::connection::FleetArguments;

@@ -5,7 +5,7 @@ use serde_json::json;
 use tradewind_client::api::{Revoked, RevokedGroup, TokenRow};
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
-use tradewind_control::wire::groups_proto::GroupRow;
+use tradewind_control::messages::groups_proto::GroupRow;
 use tradewind_identity::token_record::TokenState;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::group::GroupName;

@@ -11,7 +11,7 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_client::http::read;
 use tradewind_client::output;
 use tradewind_client::output::{Format, say};
-use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::fleet::document::problems::ProblemEntry;
 use tradewind_model::text::plural::plural;
 use tradewind_monitor::fleet::node_state::{NodeState, Severity};
 

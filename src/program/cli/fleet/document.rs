@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tradewind_client::api::OrchestratorClient;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::http::{Http, read};
-use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
+use tradewind_control::messages::fleet::selection::{FleetList, FleetSelection};
 
 use crate::cli::connection::ClientArguments;
 

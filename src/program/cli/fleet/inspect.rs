@@ -10,7 +10,7 @@ use tradewind_client::http::{Http, read};
 use tradewind_client::output;
 use tradewind_client::output::say;
 use tradewind_client::propagation::span;
-use tradewind_rules::wire::explanation::PlaceEntry;
+use tradewind_rules::documents::explanation::PlaceEntry;
 
 use crate::cli::connection::ClientArguments;
 use crate::cli::json::{list, word};

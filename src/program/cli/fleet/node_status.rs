@@ -2,7 +2,7 @@
 
 use tradewind_client::output;
 use tradewind_client::propagation::span;
-use tradewind_control::wire::peer::json::status::StatusDocument;
+use tradewind_control::messages::peer::json::status::StatusDocument;
 use tradewind_model::text::plural::plural;
 
 use crate::cli::suggestions::addressed;

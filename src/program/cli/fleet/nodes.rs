@@ -6,7 +6,7 @@ use serde_json::json;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::http::{Http, read};
 use tradewind_client::output;
-use tradewind_control::wire::peer::json::status::StatusDocument;
+use tradewind_control::messages::peer::json::status::StatusDocument;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use crate::cli::access::groups;

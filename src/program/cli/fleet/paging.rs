@@ -6,8 +6,8 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
-use tradewind_control::wire::fleet::document::problems::Silence;
-use tradewind_control::wire::paging::SilenceScope;
+use tradewind_control::messages::fleet::document::problems::Silence;
+use tradewind_control::messages::paging::SilenceScope;
 
 use crate::cli::author::default_author;
 use crate::cli::completion;

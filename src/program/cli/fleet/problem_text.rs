@@ -3,7 +3,7 @@
 use serde_json::Value;
 use tradewind_client::escape::one_line;
 use tradewind_client::output::time;
-use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_control::messages::fleet::document::problems::{ProblemEntry, Silence};
 
 use crate::cli::suggestions::addressed;
 

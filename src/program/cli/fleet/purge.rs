@@ -5,9 +5,9 @@ use http::Method;
 use serde_json::{Value, json};
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
-use tradewind_control::wire::purges::request::PurgeFields;
+use tradewind_control::messages::purges::request::PurgeFields;
 use tradewind_model::text::plural::plural;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 use crate::cli::author::default_author;
 use crate::cli::connection::ClientArguments;

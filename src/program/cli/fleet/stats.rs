@@ -1,7 +1,7 @@
 //! Formats rates, percentages and latencies for tables. An unknown value is shown as a dash.
 
 use tradewind_client::output;
-use tradewind_control::wire::fleet::document::traffic::PassedConnections;
+use tradewind_control::messages::fleet::document::traffic::PassedConnections;
 
 pub(super) fn number(value: Option<f64>) -> String {
     let digits = |number: f64| if number < 10.0 { 1 } else { 0 };

@@ -8,7 +8,7 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_client::http::read;
 use tradewind_client::output;
 use tradewind_client::propagation::{propagation_json, propagation_text};
-use tradewind_control::wire::peer::json::status::StatusDocument;
+use tradewind_control::messages::peer::json::status::StatusDocument;
 use tradewind_model::protocol::follow::FeedState;
 
 use super::node_status;

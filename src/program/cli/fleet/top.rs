@@ -9,9 +9,9 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_client::http::read;
 use tradewind_client::output;
 use tradewind_client::output::{Format, say};
-use tradewind_control::wire::fleet::document::FleetDocument;
-use tradewind_control::wire::fleet::document::traffic::{TargetEntry, TrafficStats};
-use tradewind_control::wire::fleet::selection::{FleetList, FleetSelection};
+use tradewind_control::messages::fleet::document::FleetDocument;
+use tradewind_control::messages::fleet::document::traffic::{TargetEntry, TrafficStats};
+use tradewind_control::messages::fleet::selection::{FleetList, FleetSelection};
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_monitor::traffic::overview::TargetStateKind;
 

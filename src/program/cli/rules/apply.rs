@@ -11,7 +11,7 @@ use tradewind_client::output;
 use tradewind_client::output::{Format, say};
 use tradewind_model::rule::Action;
 use tradewind_model::text::plural::plural;
-use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
+use tradewind_rules::documents::document::{ParsedRule, rule_data_to_json};
 
 use super::arguments::ApplyArguments;
 use super::commit::{CommitOptions, commit};

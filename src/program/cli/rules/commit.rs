@@ -15,7 +15,7 @@ use tradewind_client::propagation::{propagation_json, propagation_text};
 use tradewind_model::moment::millis;
 use tradewind_model::text::plural::plural;
 use tradewind_replication::commits::write::Outcome;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 use super::rollout_progress;
 use crate::cli::suggestions::addressed;

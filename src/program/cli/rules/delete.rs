@@ -9,7 +9,7 @@ use tradewind_client::api::ClientWrite;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::http::Http;
 use tradewind_model::ids::RuleId;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::apply::{condition, print_written};
 use super::commit::{CommitOptions, WaitArguments, commit};

@@ -9,12 +9,12 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_client::http::read;
 use tradewind_client::output;
 use tradewind_client::output::Format;
-use tradewind_control::wire::peer::json::RejectedJson;
-use tradewind_control::wire::peer::json::status::StatusDocument;
+use tradewind_control::messages::peer::json::RejectedJson;
+use tradewind_control::messages::peer::json::status::StatusDocument;
 use tradewind_model::reports::relay_problem::RelayName;
 use tradewind_model::text::plural::plural;
-use tradewind_rules::wire::combined_settings::Setting;
-use tradewind_rules::wire::explanation::{
+use tradewind_rules::documents::combined_settings::Setting;
+use tradewind_rules::documents::explanation::{
     ExplanationDocument, RelayProblemEntry, StepEntry, StepResult, TargetEntry, VerdictEntry,
 };
 

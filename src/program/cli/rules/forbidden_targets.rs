@@ -7,7 +7,7 @@ use tradewind_client::escape::one_line;
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::rule::Target;
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
-use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::documents::document::ParsedRule;
 
 use crate::cli::suggestions::addressed;
 

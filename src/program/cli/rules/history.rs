@@ -8,14 +8,14 @@ use tradewind_client::api::{ClientWrite, FetchedRule, ListedCommit, Orchestrator
 use tradewind_client::confirm::{ask, can_ask};
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
-use tradewind_control::wire::fleet::document::changes::VersionChange;
+use tradewind_control::messages::fleet::document::changes::VersionChange;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::HISTORY;
 use tradewind_model::moment::millis;
 use tradewind_replication::commits::history_entry::HistoryKind;
-use tradewind_rules::schema::quantity::parse_duration;
-use tradewind_rules::wire::document::{rollout_json, rule_data_to_json};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::document::{rollout_json, rule_data_to_json};
+use tradewind_rules::documents::version::RuleVersion;
+use tradewind_rules::syntax::quantity::parse_duration;
 use tradewind_telemetry::clock::Clock;
 
 use super::commit::{CommitOptions, Wait, commit};

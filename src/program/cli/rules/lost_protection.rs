@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tradewind_control::wire::rules::scope::served_hosts;
+use tradewind_control::messages::rules::scope::served_hosts;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::outline::RuleChange;
 use tradewind_monitor::protection_warnings::removed_protection;
 use tradewind_orchestrator::{passthrough_warnings, side_effect_warnings};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 /// Warns on standard error about protection that `writes` would remove. An entry of `None` in
 /// `writes` deletes its rule.

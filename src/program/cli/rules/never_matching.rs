@@ -10,8 +10,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::text::plural::plural;
 use tradewind_replication::protection::loss::{UNENFORCED_REMEDY, unenforced_protection};
-use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::document::{ParsedRule, decode_rule_data};
+use tradewind_rules::documents::version::RuleVersion;
 
 /// The id, the data and, if known, the creation time of an existing rule.
 pub(super) type ExistingRule<'a> = (&'a RuleId, &'a Bytes, Option<WallTime>);

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use tradewind_client::api::OrchestratorClient;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
-use tradewind_control::wire::sync_source::{MARKER_HOSTS, owned_prefix};
+use tradewind_control::messages::sync_source::{MARKER_HOSTS, owned_prefix};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::Marker;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::text::plural::plural;
-use tradewind_rules::wire::document::{EXPECTED_VERSION, ParsedRule};
+use tradewind_rules::documents::document::{EXPECTED_VERSION, ParsedRule};
 
 use super::held_rules::HeldRules;
 

@@ -12,9 +12,9 @@ use tradewind_matching::pools::Pools;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::pool::{PoolEntry, UsedPools};
 use tradewind_model::rule::{Action, Rule};
-use tradewind_rules::wire::explanation::TargetEntry;
-use tradewind_rules::wire::pools::{PoolTarget, pool_targets};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::explanation::TargetEntry;
+use tradewind_rules::documents::pools::{PoolTarget, pool_targets};
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::cli::json::{or_dash, word};
 

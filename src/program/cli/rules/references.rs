@@ -4,7 +4,7 @@ use serde_json::Value;
 use tradewind_client::api::{ClientWrite, FetchedRule};
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::ids::RuleId;
-use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
+use tradewind_rules::documents::document::{rule_data_from_json, rule_data_to_json};
 
 /// Returns a write for each of the `rules` that sends requests to the rule `old`, or accepts its
 /// requests.

@@ -13,9 +13,9 @@ use tradewind_client::confirm::confirm;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
 use tradewind_client::output::{Format, say};
-use tradewind_control::wire::rules::maintenance;
+use tradewind_control::messages::rules::maintenance;
 use tradewind_model::readiness::is_drain_rule_id;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::commit::{CommitOptions, WaitArguments, commit};
 use super::differences::{difference, print_difference};

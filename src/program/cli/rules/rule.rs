@@ -12,11 +12,11 @@ use tradewind_matching::table::{Route, Table};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::rollout::Rollout;
-use tradewind_rules::wire::document::{
+use tradewind_rules::documents::document::{
     EXPECTED_VERSION, decode_rule_data, rule_data_to_json, rule_to_yaml,
 };
-use tradewind_rules::wire::pools::is_same_route;
-use tradewind_rules::wire::yaml::to_yaml;
+use tradewind_rules::documents::pools::is_same_route;
+use tradewind_rules::documents::yaml::to_yaml;
 
 use super::arguments::{GetArguments, RuleCommand};
 use super::commit::print_applied;

@@ -12,14 +12,14 @@ use tradewind_client::failure::CommandFailure;
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_platform::storage::text_file;
-use tradewind_rules::schema::problems::Problems;
-use tradewind_rules::schema::read_state::{IsStored, ReadState};
-use tradewind_rules::wire::document::{ParsedRule, read_file};
-use tradewind_rules::wire::lines::problems_of_file;
-use tradewind_rules::wire::other_proxies::OtherProxy;
-use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
-use tradewind_rules::wire::version::RuleVersion;
-use tradewind_rules::wire::warnings::warnings;
+use tradewind_rules::documents::document::{ParsedRule, read_file};
+use tradewind_rules::documents::lines::problems_of_file;
+use tradewind_rules::documents::other_proxies::OtherProxy;
+use tradewind_rules::documents::port_claims::{PortClaim, PortConflict};
+use tradewind_rules::documents::version::RuleVersion;
+use tradewind_rules::documents::warnings::warnings;
+use tradewind_rules::syntax::problems::Problems;
+use tradewind_rules::syntax::read_state::{IsStored, ReadState};
 
 use super::rule_folders::RuleFolder;
 

@@ -11,7 +11,7 @@ use tradewind_client::api::ClientWrite;
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
-use tradewind_rules::wire::document::defined_ids;
+use tradewind_rules::documents::document::defined_ids;
 
 /// The largest file with another extension that is searched for rules, in bytes.
 const MAX_OTHER_FILE_BYTES: u64 = 16 << 20;

@@ -3,7 +3,7 @@
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
 use tradewind_client::output::Format;
-use tradewind_rules::wire::json_schema::json_schema;
+use tradewind_rules::documents::json_schema::json_schema;
 
 pub(crate) fn print() -> Result<(), CommandFailure> {
     output::print(Format::Json, &json_schema(), String::new)

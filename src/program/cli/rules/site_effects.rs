@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_client::output::{Format, say};
-use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
+use tradewind_control::messages::rules::scope::{rule_scope, site_scope};
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::plural::plural;
 use tradewind_replication::protection::scope::{Scope, SiteIndex};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::version::RuleVersion;
 
 use crate::cli::suggestions::addressed;
 

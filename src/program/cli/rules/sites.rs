@@ -8,14 +8,14 @@ use tradewind_client::escape::one_line;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
 use tradewind_client::output::Format;
-use tradewind_control::wire::fleet::protection::SiteSummary;
+use tradewind_control::messages::fleet::protection::SiteSummary;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_model::rule::{Action, HostPattern};
 use tradewind_replication::protection::scope::Scope;
-use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::combined_settings::{Setting, SettingsLevel, combined};
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::pools;
 

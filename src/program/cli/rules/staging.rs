@@ -4,8 +4,8 @@ use clap::Args;
 use tradewind_client::api::Staging;
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::rule::rollout::Stage;
-use tradewind_rules::schema::quantity::parse_duration;
-use tradewind_rules::wire::rollout_proto::read_unclear;
+use tradewind_rules::documents::rollout_proto::read_unclear;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 /// For `apply`.
 #[derive(Debug, Args)]

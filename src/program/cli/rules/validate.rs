@@ -7,17 +7,17 @@ use tradewind_client::escape::one_line;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output;
 use tradewind_client::output::say;
-use tradewind_control::wire::rules::readiness::check_health_checks;
-use tradewind_control::wire::rules::safety::facts::SafetyFacts;
-use tradewind_control::wire::rules::safety::hazard::{HazardKind, hazards};
-use tradewind_control::wire::rules::safety::upgrade::{ChangeKind, upgrade_changes};
-use tradewind_control::wire::rules::safety::write_check::is_synced;
+use tradewind_control::messages::rules::readiness::check_health_checks;
+use tradewind_control::messages::rules::safety::facts::SafetyFacts;
+use tradewind_control::messages::rules::safety::hazard::{HazardKind, hazards};
+use tradewind_control::messages::rules::safety::upgrade::{ChangeKind, upgrade_changes};
+use tradewind_control::messages::rules::safety::write_check::is_synced;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Action;
 use tradewind_model::text::plural::plural;
 use tradewind_replication::protection::auth_services::auth_service_warning;
-use tradewind_rules::wire::document::ParsedRule;
-use tradewind_rules::wire::version::RuleVersion;
+use tradewind_rules::documents::document::ParsedRule;
+use tradewind_rules::documents::version::RuleVersion;
 
 use super::rule_files::{RulePaths, is_export, read_to_validate, warn};
 

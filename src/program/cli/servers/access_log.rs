@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use tradewind_client::failure::CommandFailure;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 use tradewind_telemetry::access_log::{AccessLog, LogSelection};
 
 #[derive(Debug, Args)]

@@ -30,8 +30,8 @@ use tradewind_platform::os::service;
 use tradewind_platform::storage::text_file;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_replication::config::Pace;
-use tradewind_rules::schema::quantity::parse_duration;
-use tradewind_rules::wire::schema::can_name_region;
+use tradewind_rules::documents::sections::can_name_region;
+use tradewind_rules::syntax::quantity::parse_duration;
 use tradewind_telemetry::access_log::AccessLog;
 
 use super::node_arguments::NodeArguments;

@@ -13,7 +13,7 @@ use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::exchange::bounds::{DEFAULT_STREAMS, MAX_STREAMS};
 use tradewind_proxy::exchange::shedding;
-use tradewind_rules::schema::quantity::{parse_duration, parse_size};
+use tradewind_rules::syntax::quantity::{parse_duration, parse_size};
 use tradewind_telemetry::request_metrics::MetricOptions;
 
 use super::traces::TraceArguments;

@@ -14,8 +14,8 @@ use tradewind_import::documents::Documents;
 use tradewind_import::host::ConfigHost;
 use tradewind_import::translation::Import;
 use tradewind_platform::storage::text_file;
-use tradewind_rules::wire::lines::problems_of_file;
-use tradewind_rules::wire::other_proxies::OtherProxy;
+use tradewind_rules::documents::lines::problems_of_file;
+use tradewind_rules::documents::other_proxies::OtherProxy;
 use tradewind_sync::disk::{LocalMachine, files_below};
 
 use super::entrances::{KubernetesEntrances, TraefikEntrances, mapped_tcp_service, unambiguous};

@@ -9,7 +9,7 @@ use tradewind_client::runtime::Signals;
 use tradewind_import::choices::Choices;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::sync_source::HEARTBEAT_TIMEOUTS;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 use tradewind_sync::docker::daemon::Docker;
 use tradewind_sync::docker::files::TraefikFiles;
 use tradewind_sync::heartbeats::HeartbeatSender;

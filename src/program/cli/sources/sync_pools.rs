@@ -5,7 +5,7 @@ use tradewind_client::http::check_url;
 use tradewind_import::placement::TargetPlacement;
 use tradewind_model::limits::LABEL_BYTES;
 use tradewind_model::rule::pool::PoolName;
-use tradewind_rules::schema::text;
+use tradewind_rules::syntax::text;
 
 #[derive(Debug, Args)]
 pub(crate) struct PoolArguments {

@@ -351,7 +351,7 @@ const SOCKETS: &str = "sockets.example";
 
 #[cfg(test)]
 mod tests {
-    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
     use super::*;
 

@@ -264,7 +264,7 @@ const HOSTS: usize = 10;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
     use super::*;
 

@@ -13,8 +13,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 use tradewind_control::connect::connector::Connector;
-use tradewind_control::wire::fleet::outline::{self, FleetOutline, WantedDocument};
-use tradewind_control::wire::stream::follow_proto::{
+use tradewind_control::messages::fleet::outline;
+use tradewind_control::messages::fleet::outline::{FleetOutline, WantedDocument};
+use tradewind_control::messages::stream::follow_proto::{
     OrchestratorReader, follow_requests, read_budget,
 };
 use tradewind_model::ids::{NodeId, RuleId, Version};

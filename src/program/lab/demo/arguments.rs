@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use tradewind_client::output::Format;
-use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::syntax::quantity::parse_duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoArguments {

@@ -10,8 +10,8 @@ use http::Uri;
 use http::header::{COOKIE, HeaderMap, HeaderName, HeaderValue};
 use tradewind_model::moment::Moment;
 use tradewind_model::text::plural::plural;
+use tradewind_rules::documents::explanation::StepResult;
 use tradewind_rules::filters::{AuthMethod, FilterSource, ReceivedRequest};
-use tradewind_rules::wire::explanation::StepResult;
 
 use super::explanation::{Flow, Trace};
 use super::parents;

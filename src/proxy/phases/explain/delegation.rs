@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use http::header::{HeaderName, HeaderValue};
+use tradewind_rules::documents::explanation::StepResult;
 use tradewind_rules::filters::delegation::{Delegation, DispatchKey, Trigger};
 use tradewind_rules::filters::{ReceivedRequest, TemplateHeaders};
-use tradewind_rules::wire::explanation::StepResult;
 
 use super::explanation::{ExplainedStep, RequestVerdict, Trace};
 use super::routed::RoutedRequest;

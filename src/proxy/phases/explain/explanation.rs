@@ -3,7 +3,7 @@
 use http::header::LOCATION;
 use http::{Response, StatusCode};
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_rules::wire::explanation::StepResult;
+use tradewind_rules::documents::explanation::StepResult;
 
 use super::targets::ExplainedTarget;
 use crate::exchange::body::response::ProxyBody;

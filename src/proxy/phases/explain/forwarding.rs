@@ -13,7 +13,7 @@ use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Balance, Respond};
 use tradewind_model::text::plural::plural;
 use tradewind_rules::filters::kinds::rewrite::changes_host;
-use tradewind_rules::schema::quantity::show_size;
+use tradewind_rules::syntax::quantity::show_size;
 
 use super::explanation::{ExplainedStep, Flow, RequestVerdict, TARGETS, Trace};
 use super::response::edit_headers;

@@ -1,9 +1,11 @@
 //! The part of the response to `GET /v1/explain` that nodes and orchestrators have in common.
 
 use tradewind_model::ids::RuleId;
+use tradewind_rules::documents::combined_settings::{Setting, SettingsLevel, combined};
+use tradewind_rules::documents::explanation::{
+    ExplanationDocument, OtherRule, StepEntry, VerdictEntry,
+};
 use tradewind_rules::filters::applied::Extent;
-use tradewind_rules::wire::combined_settings::{Setting, SettingsLevel, combined};
-use tradewind_rules::wire::explanation::{ExplanationDocument, OtherRule, StepEntry, VerdictEntry};
 
 use crate::phases::explain::explanation::{ExplainedStep, Explanation};
 

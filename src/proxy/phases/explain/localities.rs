@@ -8,7 +8,7 @@ use tradewind_balancer::explain::ExplainedLocality;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::sets::SetName;
 use tradewind_model::text::plural::plural;
-use tradewind_rules::wire::explanation::PlaceEntry;
+use tradewind_rules::documents::explanation::PlaceEntry;
 
 use super::targets::explanation;
 use crate::routes::active::ActiveRoute;

@@ -4,10 +4,10 @@ use http::StatusCode;
 use http::header::{AUTHORIZATION, HeaderValue, LOCATION};
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
+use tradewind_rules::documents::explanation::StepResult;
 use tradewind_rules::filters::{
     AuthMethod, FilterSource, ReceivedRequest, TokenLocation, access_reason,
 };
-use tradewind_rules::wire::explanation::StepResult;
 
 use super::explanation::{ExplainedStep, Flow, RequestVerdict, Trace};
 use super::routed::RoutedRequest;

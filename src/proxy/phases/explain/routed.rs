@@ -9,11 +9,11 @@ use tradewind_matching::protection::evidence;
 use tradewind_matching::protection::evidence::MatchEvidence;
 use tradewind_model::rule::Filter;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_rules::documents::explanation::StepResult;
 use tradewind_rules::filters;
 use tradewind_rules::filters::{
     ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text,
 };
-use tradewind_rules::wire::explanation::StepResult;
 use tradewind_telemetry::clock::Clock;
 
 use super::explanation::{ExplainedStep, Trace};

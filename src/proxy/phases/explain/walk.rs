@@ -15,8 +15,8 @@ use tradewind_model::protocol::acme;
 use tradewind_model::rule::Alternative;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_rules::documents::explanation::StepResult;
 use tradewind_rules::filters::condition_text;
-use tradewind_rules::wire::explanation::StepResult;
 
 use super::explanation::{ExplainedStep, Explanation, Flow, RequestVerdict, TARGETS, Trace};
 use super::request::{match_input, port_of, url_of};

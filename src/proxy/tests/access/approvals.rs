@@ -1,7 +1,7 @@
 //! For which requests the approval of an auth service is reused.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::auth_proxy::{AuthProxy, forward_auth, variable};
 use crate::tests::test_proxy::status;

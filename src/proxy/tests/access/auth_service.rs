@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tradewind_model::login::AuthFault;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::samples;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::auth_proxy::{ANNA, AuthProxy, basic_auth, forward_auth, protected, variable};
 use crate::tests::downstream::http2;

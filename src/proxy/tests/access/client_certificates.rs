@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::Rule;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::downstream::tls::{Stream, TestCertificates};
 use crate::tests::downstream::{http2, http3};

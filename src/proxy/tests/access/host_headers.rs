@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
-use tradewind_rules::wire::readable_part::ReadablePart;
+use tradewind_rules::documents::document::{ParsedRule, rule_data_from_json};
+use tradewind_rules::documents::readable_part::ReadablePart;
 
 use super::auth_proxy::{AuthProxy, basic_auth, forward_auth, variable};
 use crate::routes::protection::RejectedVersion;

@@ -3,9 +3,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
+use tradewind_rules::documents::document::{read_file, rules_from_yaml_or_json};
 use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
-use tradewind_rules::schema::read_state::ReadState;
-use tradewind_rules::wire::document::{read_file, rules_from_yaml_or_json};
+use tradewind_rules::syntax::read_state::ReadState;
 
 use super::auth_proxy::{AuthProxy, basic_auth, protected};
 use crate::tests::telemetry::access_log::Logged;

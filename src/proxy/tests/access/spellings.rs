@@ -12,7 +12,7 @@ use tradewind_matching::condition::Conditions;
 use tradewind_matching::matcher::MatchInput;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 use tradewind_test_support::seeds;
 
 use crate::phases::explain::explain;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tradewind_balancer::RuleGroup;
 use tradewind_balancer::prior::Prior;
 use tradewind_model::ids::RuleId;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::routes::active::{KnownTarget, Upstreams};
 use crate::tests::relays::health::start_prober;

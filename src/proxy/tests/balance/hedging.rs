@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_balancer::hedge::MIN_RESPONSES;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::downstream::http2::{ask, connect, get, whole};
 use crate::tests::relays::parents::Node;

@@ -19,7 +19,7 @@ use tradewind_model::reports::latency::Availability;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::rule::sets::{SetNumber, number};
 use tradewind_model::rule::{Balance, Outlier, Rule};
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 const POLICIES: [&str; 5] = ["latency", "least_requests", "round_robin", "first", "hash"];
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
 use tradewind_model::samples::id;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::relays::health::{checks, set_health};
 use crate::tests::relays::requests::{address, first, post, relay};

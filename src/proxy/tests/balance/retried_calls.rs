@@ -10,7 +10,7 @@ use h2::server::SendResponse;
 use http::{HeaderMap, Request, Response};
 use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::downstream::http2::{connect, whole};
 use crate::tests::relays::requests::{address, first, post, relay};

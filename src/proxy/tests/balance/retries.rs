@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tradewind_model::rule::{Balance, RetryOn, Rule};
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::test_proxy::{
     Origin, TestProxy, closed_port, forward, ok, read_all, read_until, silent, status,

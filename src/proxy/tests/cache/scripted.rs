@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::traffic::Requests;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::cache::store::CacheStore;
 use crate::tests::test_proxy::{

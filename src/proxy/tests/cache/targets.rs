@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tradewind_model::reports::traffic::Requests;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::scripted::{CachingProxy, FRESH, STALE, Target};
 

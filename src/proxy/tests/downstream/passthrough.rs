@@ -9,7 +9,7 @@ use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 use tradewind_telemetry::request_record::{PASSED_TLS, RecordedOutcome, RequestRecord};
 use tradewind_test_support::repository_path;
 

@@ -12,8 +12,8 @@ use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_rules::wire::document::rule_data_from_json;
-use tradewind_rules::wire::readable_part::ReadablePart;
+use tradewind_rules::documents::document::rule_data_from_json;
+use tradewind_rules::documents::readable_part::ReadablePart;
 use tradewind_test_support::seeds;
 
 use super::http3;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, ok, status};
 

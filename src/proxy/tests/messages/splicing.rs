@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::exchange::bounds::Bounds;
 use crate::tests::downstream::http2::{connect, get};

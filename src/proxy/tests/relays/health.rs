@@ -14,7 +14,7 @@ use tradewind_balancer::role::history::{CheckResult, RoleReport};
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Network;
 use tradewind_model::rule::{ActiveHealth, Balance, Exclusivity, Probe, Rule};
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::requests::{address, first, knowing, node, only_from_sin, post, relay};
 use crate::routes::checks::HostCheck;

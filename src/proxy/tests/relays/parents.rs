@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::protocol::purge::{AppliedPurges, LogId, Purge, PurgeScope};
 use tradewind_model::rule::TargetAddress;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::requests::{address, credentials, node, renewable};
 use crate::cache::store::CacheStore;

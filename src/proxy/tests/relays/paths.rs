@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::json;
 use tradewind_model::rule::Rule;
 use tradewind_model::samples::id;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::health::checks;
 use super::requests::{address, first, post, relay};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::exchange::shedding::Shedding;
 use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, read_until, status};

@@ -11,10 +11,10 @@ use tradewind_matching::matcher::MatchInput;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, Retry};
+use tradewind_rules::documents::combined_settings::{SettingsLevel, combined};
+use tradewind_rules::documents::document::rule_data_from_json;
 use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::filters::{self, ActiveFilters, FilterInput, FilterSource, FilterStage};
-use tradewind_rules::wire::combined_settings::{SettingsLevel, combined};
-use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::seeds;
 
 use crate::routes::policy::RulePolicy;

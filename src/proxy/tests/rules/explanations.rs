@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
-use tradewind_rules::wire::document::rule_data_from_json;
-use tradewind_rules::wire::explanation::StepResult;
+use tradewind_rules::documents::document::rule_data_from_json;
+use tradewind_rules::documents::explanation::StepResult;
 
 use crate::phases::explain::explanation::Explanation;
 use crate::phases::explain::request::ClientAddress;

@@ -13,7 +13,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::readiness::NotReadyCause;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::exchange::bounds::Bounds;
 use crate::routes::readiness::ReadinessWatch;

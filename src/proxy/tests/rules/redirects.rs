@@ -3,7 +3,7 @@
 use http::{Request, Version};
 use serde_json::{Value, json};
 use tradewind_model::network::Network;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::phases::explain;
 use crate::tests::test_proxy::{Setup, TestProxy, field, status};

@@ -1,7 +1,7 @@
 //! Templates with a request header or a query parameter, whose values the client chooses.
 
 use serde_json::{Value, json};
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::access::auth_proxy::{ANNA, AuthProxy, basic_auth, protected};
 use crate::tests::test_proxy::{Origin, TestProxy, field, ok, status};

@@ -1,7 +1,7 @@
 //! Complete sites, translated from configurations of other proxies, in front of a small application.
 
 use tradewind_model::network::Network;
-use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_rules::documents::document::rules_from_yaml_or_json;
 use tradewind_test_support::repository_path;
 
 use crate::tests::test_proxy::{Origin, Setup, TestProxy, field, ok, status};

@@ -5,7 +5,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::access_log::Logged;
 use crate::routes::table::RouteChange;

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 
 use crate::tests::relays::health::{checks, start_prober};
 use crate::tests::test_proxy::{Origin, TestProxy, closed_port, eventually, field};

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tradewind_model::network::Network;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Action, Filter, Rule, Scheme};
-use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::documents::document::rule_data_from_json;
 use tradewind_test_support::repository_path;
 
 use crate::routes::prober::Prober;

@@ -8,9 +8,9 @@ use crate::filters::active::Activation;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::Findings;
-use crate::schema::quantity::{Percent, show_share};
-use crate::schema::section::Section;
+use crate::syntax::problems::Findings;
+use crate::syntax::quantity::{Percent, show_share};
+use crate::syntax::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "abort",

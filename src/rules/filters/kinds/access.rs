@@ -16,10 +16,10 @@ use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
     condition_text,
 };
-use crate::schema::conditions;
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode};
-use crate::schema::section::Section;
-use crate::schema::tree::Tree;
+use crate::syntax::conditions;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode};
+use crate::syntax::section::Section;
+use crate::syntax::tree::Tree;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "access",

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::schema::problems::InvalidValue;
+use crate::syntax::problems::InvalidValue;
 
 /// Decodes PEM certificates into DER. Errors do not quote the text, because it may contain a
 /// private key.

@@ -11,8 +11,8 @@ use crate::filters::auth::{AuthMethod, BasicAuth, file_name, header, non_blank_t
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, ProblemCode};
-use crate::schema::section::Section;
+use crate::syntax::problems::{Findings, ProblemCode};
+use crate::syntax::section::Section;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "basicAuth",

@@ -14,10 +14,10 @@ use crate::filters::active::Activation;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::quantity::{parse_duration_for, show_duration};
-use crate::schema::section::Section;
-use crate::schema::{conditions, text};
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::quantity::{parse_duration_for, show_duration};
+use crate::syntax::section::Section;
+use crate::syntax::{conditions, text};
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "cache",
@@ -164,7 +164,7 @@ fn parameter_name(text: &str) -> Result<String, InvalidValue> {
 
 #[cfg(test)]
 mod tests {
-    use crate::wire::document::rules_from_yaml_or_json;
+    use crate::documents::document::rules_from_yaml_or_json;
 
     /// The problems of a rule with this filter and this action; empty if it is valid.
     fn problems(settings: &str, action: &str) -> String {

@@ -12,8 +12,8 @@ use crate::filters::auth::{AuthMethod, CertificateAuth, CertificateField, header
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::section::Section;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "clientCertificate",
@@ -180,7 +180,7 @@ impl FilterSettings for CertificateAuth {
 mod tests {
     use serde_json::{Value, json};
 
-    use crate::wire::document::rule_data_from_json;
+    use crate::documents::document::rule_data_from_json;
 
     #[test]
     fn invalid_client_certificate_settings_are_rejected() {

@@ -15,9 +15,9 @@ use crate::filters::coding::{Coding, CompressResponse};
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, quoted};
-use crate::schema::quantity::Size;
-use crate::schema::section::{Normal, Section};
+use crate::syntax::problems::{Findings, InvalidValue, quoted};
+use crate::syntax::quantity::Size;
+use crate::syntax::section::{Normal, Section};
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "compression",
@@ -154,7 +154,7 @@ impl Normal for Coding {
 
 /// Reads a media type such as `text/css`, or a wildcard such as `text/*`.
 fn media_type(text: &str) -> Result<String, InvalidValue> {
-    let is_token = |part: &str| part == "*" || crate::schema::text::is_token(part);
+    let is_token = |part: &str| part == "*" || crate::syntax::text::is_token(part);
     match text.split_once('/') {
         Some((kind, name)) if kind != "*" && is_token(kind) && is_token(name) => {
             Ok(text.to_ascii_lowercase())

@@ -30,10 +30,10 @@ use crate::filters::vary::vary_by;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::quantity::parse_duration_for;
-use crate::schema::section::Section;
-use crate::schema::text;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::quantity::parse_duration_for;
+use crate::syntax::section::Section;
+use crate::syntax::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "cors",

@@ -11,9 +11,9 @@ use crate::filters::delegation::{Delegation, DispatchKey, Trigger};
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue};
-use crate::schema::section::Section;
-use crate::schema::tree::Tree;
+use crate::syntax::problems::{Findings, InvalidValue};
+use crate::syntax::section::Section;
+use crate::syntax::tree::Tree;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "dispatch",

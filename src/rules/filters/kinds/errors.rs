@@ -11,8 +11,8 @@ use crate::filters::error_response::{ErrorResponse, RenderedErrorPage, ReplaceEr
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::section::{Normal, Section};
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::section::{Normal, Section};
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "errors",

@@ -10,9 +10,9 @@ use super::request_headers;
 use crate::filters::active::{Activation, EditHead};
 use crate::filters::received_request::ReceivedRequest;
 use crate::filters::{FilterKind, Inheritance, ReadContext};
-use crate::schema::problems::Findings;
-use crate::schema::section::Section;
-use crate::schema::text;
+use crate::syntax::problems::Findings;
+use crate::syntax::section::Section;
+use crate::syntax::text;
 
 pub const KIND: FilterKind = FilterKind {
     name: "groupHeaders",

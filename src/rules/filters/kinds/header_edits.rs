@@ -16,11 +16,11 @@ use crate::filters::header_spelling::{begins_as, is_misread_as, is_read_as};
 use crate::filters::kind::ReadContext;
 use crate::filters::received_request::ReceivedRequest;
 use crate::filters::template;
-use crate::schema::hidden::{self, HIDDEN};
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::section::Section;
-use crate::schema::text;
-use crate::schema::tree::Tree;
+use crate::syntax::hidden::HIDDEN;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::section::Section;
+use crate::syntax::tree::Tree;
+use crate::syntax::{hidden, text};
 
 /// Reads `set`, `add`, `remove` and `security`.
 pub(crate) fn read(

@@ -16,9 +16,9 @@ use crate::filters::header_spelling::is_read_as;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::section::Section;
-use crate::schema::text;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::section::Section;
+use crate::syntax::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "jwt",

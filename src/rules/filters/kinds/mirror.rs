@@ -10,9 +10,9 @@ use crate::filters::mirror::Mirror;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::quantity::{Percent, Size, show_share};
-use crate::schema::section::Section;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::quantity::{Percent, Size, show_share};
+use crate::syntax::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "mirror",

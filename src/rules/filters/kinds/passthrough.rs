@@ -8,8 +8,8 @@ use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, quoted};
-use crate::schema::section::Section;
+use crate::syntax::problems::{Findings, InvalidValue, quoted};
+use crate::syntax::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "passthrough",

@@ -13,9 +13,9 @@ use sha_crypt::{Params, PasswordVerifier, ShaCrypt, password_hash};
 use tradewind_model::login::User;
 
 use super::hash_cost::{HashCost, HashKind, MAX_BCRYPT_COST, MAX_SHA_ROUNDS};
-use crate::schema::hidden::HIDDEN;
-use crate::schema::problems::{InvalidValue, quoted};
-use crate::schema::section::Normal;
+use crate::syntax::hidden::HIDDEN;
+use crate::syntax::problems::{InvalidValue, quoted};
+use crate::syntax::section::Normal;
 
 impl Normal for User {
     fn normal(&self) -> Cow<'_, str> {

@@ -16,14 +16,13 @@ use tradewind_model::rule::{Filter, FilterSettings, TemplatePart, same};
 use crate::filters::active::Activation;
 use crate::filters::active_limit::{ActiveLimit, ClientKey};
 use crate::filters::auth::non_blank_text;
-use crate::filters::template;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
-    WithPassthrough,
+    WithPassthrough, template,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::section::{Normal, Parser, Section};
-use crate::schema::text;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::section::{Normal, Parser, Section};
+use crate::syntax::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "rateLimit",

@@ -8,9 +8,9 @@ use crate::filters::active::Activation;
 use crate::filters::auth::header;
 use crate::filters::delegation::{Delegation, ReplayHeaders, Trigger};
 use crate::filters::{FilterKind, ReadContext};
-use crate::schema::problems::{Findings, InvalidValue, quoted};
-use crate::schema::section::Section;
-use crate::schema::text;
+use crate::syntax::problems::{Findings, InvalidValue, quoted};
+use crate::syntax::section::Section;
+use crate::syntax::text;
 
 pub(crate) const KIND: FilterKind =
     FilterKind { name: "replay", read, activate, describe, ..super::dispatch::KIND };

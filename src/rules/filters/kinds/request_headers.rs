@@ -9,8 +9,8 @@ use crate::filters::active::Activation;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::section::Section;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::section::Section;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "requestHeaders",

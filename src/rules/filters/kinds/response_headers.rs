@@ -10,8 +10,8 @@ use crate::filters::active::Activation;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::Findings;
-use crate::schema::section::Section;
+use crate::syntax::problems::Findings;
+use crate::syntax::section::Section;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "responseHeaders",

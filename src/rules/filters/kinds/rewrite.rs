@@ -12,9 +12,9 @@ use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
     WithPassthrough,
 };
-use crate::schema::problems::{Findings, ProblemCode};
-use crate::schema::section::Section;
-use crate::schema::text;
+use crate::syntax::problems::{Findings, ProblemCode};
+use crate::syntax::section::Section;
+use crate::syntax::text;
 
 pub(crate) const KIND: FilterKind = FilterKind {
     name: "rewrite",

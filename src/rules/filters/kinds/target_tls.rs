@@ -11,8 +11,8 @@ use super::authorities::certificates;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
-use crate::schema::problems::Findings;
-use crate::schema::section::Section;
+use crate::syntax::problems::Findings;
+use crate::syntax::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "targetTls",
@@ -53,7 +53,7 @@ fn describe(filter: &Filter) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::wire::document::rules_from_yaml_or_json;
+    use crate::documents::document::rules_from_yaml_or_json;
 
     #[test]
     fn invalid_target_tls_settings_are_rejected_without_leaking_key() {

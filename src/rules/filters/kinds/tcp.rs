@@ -8,8 +8,8 @@ use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use super::passthrough;
 use crate::filters::{FilterKind, ReadContext};
-use crate::schema::problems::{Findings, InvalidValue, ProblemCode, quoted};
-use crate::schema::section::Section;
+use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
+use crate::syntax::section::Section;
 
 pub const KIND: FilterKind = FilterKind {
     name: "tcp",

@@ -8,10 +8,10 @@ use tradewind_model::rule::{RequestValue, TemplatePart, UrlTemplates};
 
 use crate::filters::kind::RuleMatch;
 use crate::filters::template;
-use crate::schema::problems::{Findings, InvalidValue, quoted};
-use crate::schema::section::Section;
-use crate::schema::text;
-use crate::schema::variable::{self, Braces};
+use crate::syntax::problems::{Findings, InvalidValue, quoted};
+use crate::syntax::section::Section;
+use crate::syntax::variable::Braces;
+use crate::syntax::{text, variable};
 
 /// Reads `hostTemplate` and `pathTemplate`. Returns `None` if there is neither.
 pub(crate) fn read(

@@ -10,7 +10,7 @@ use tradewind_import::kubernetes::api::object::{AnyObject, Key};
 use tradewind_matching::matcher::MatchInput;
 use tradewind_matching::table::{Route, Table};
 use tradewind_model::moment::WallTime;
-use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::documents::document::rule_data_to_json;
 
 use crate::inherited::published;
 use crate::kubernetes::certificates::CheckedSecrets;

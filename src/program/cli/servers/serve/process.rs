@@ -21,7 +21,7 @@ use tradewind_node::joined::Joined;
 use tradewind_node::{Node, NodeError, NodeOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
 use tradewind_platform::os::service;
-use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::documents::document::ParsedRule;
 
 use super::arguments::{ServeArguments, ServeSettings, own_host};
 use super::reconciler::RuleReconciler;

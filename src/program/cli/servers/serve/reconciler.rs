@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tradewind_identity::name::Identity;
 use tradewind_orchestrator::Orchestrator;
-use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::documents::document::ParsedRule;
 
 use super::source::RuleSource;
 use super::writer::RuleWriter;

@@ -11,9 +11,9 @@ use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_node::watched_file::WatchedFile;
 use tradewind_orchestrator::{AcmeSettings, certifiable_name};
-use tradewind_rules::schema::read_state::IsStored;
-use tradewind_rules::schema::section::Normal;
-use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
+use tradewind_rules::documents::document::{ParsedRule, rule_data_from_json};
+use tradewind_rules::syntax::read_state::IsStored;
+use tradewind_rules::syntax::section::Normal;
 
 use crate::cli::rules::rule_files;
 

@@ -22,8 +22,8 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::storage::deferred;
 use tradewind_proxy::upstream::resolve::LocalTargets;
 use tradewind_replication::commits::write::Outcome;
-use tradewind_rules::schema::read_state::IsStored;
-use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
+use tradewind_rules::documents::document::{ParsedRule, decode_rule_data};
+use tradewind_rules::syntax::read_state::IsStored;
 
 use super::source::loopback_targets;
 

@@ -221,7 +221,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(25);
 
 #[cfg(test)]
 mod tests {
-    use tradewind_rules::wire::document::rules_from_yaml_or_json;
+    use tradewind_rules::documents::document::rules_from_yaml_or_json;
 
     use super::*;
 

@@ -142,7 +142,7 @@ async fn waits_only_for_first_health_check_results() {
 fn health_check_uses_same_host_header_as_requests() {
     let host = |data: &str| {
         let text = format!("{{ id: a, data: {{ {data} }} }}");
-        let rules = tradewind_rules::wire::document::rules_from_yaml_or_json(&text).unwrap();
+        let rules = tradewind_rules::documents::document::rules_from_yaml_or_json(&text).unwrap();
         let rule = &rules[0].rule;
         let target = &rule.targets()[0];
         let endpoint =

@@ -1,0 +1,215 @@
+//! Parses a text of rules into document trees, as JSON if possible and otherwise as YAML.
+//!
+//! No schema is applied here. Invariant: the size, the number of values, the depth and the alias
+//! expansions of a text are limited before it is validated.
+
+use serde_json::Value;
+use serde_saphyr::options::DuplicateKeyPolicy;
+use serde_saphyr::{Spanned, budget};
+use tradewind_model::limits::{DOCUMENT_ALIASED, DOCUMENT_DEPTH, DOCUMENT_NODES, RULE_TEXT_BYTES};
+use tradewind_model::text::file_text::copied;
+
+use crate::documents::counted::{JsonRulesError, count_json};
+use crate::syntax::long_integers::{has_long_number, restore_text};
+use crate::syntax::problems::{ProblemCode, Problems};
+use crate::syntax::spanned_tree::SpannedTree;
+use crate::syntax::tree::Tree;
+
+/// Parses a text into its documents, of which there is at least one.
+pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
+    if text.len() > RULE_TEXT_BYTES {
+        let detail = format!("the input must not exceed {RULE_TEXT_BYTES} bytes");
+        return Err(Problems::whole(ProblemCode::TooLarge, detail));
+    }
+
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if !text.trim_start().starts_with(['{', '[']) {
+        return parse_yaml(text);
+    }
+
+    // Values are counted before the tree is built, because they take many times the memory of their
+    // text.
+    if let Err(JsonRulesError::Rules(problems)) = count_json(text) {
+        return Err(problems);
+    }
+
+    match parse_json(text) {
+        Ok(document) => Ok(vec![document]),
+        // Try YAML too, because a YAML flow mapping also begins with a brace.
+        Err(json_error) => {
+            parse_yaml(text).map_err(|yaml_error| likelier_error(text, json_error, yaml_error))
+        }
+    }
+}
+
+/// Parses one YAML document in the dialect of kubectl, where `yes` and `no` are booleans and a
+/// duplicate key is an error.
+pub fn parse_kubectl_yaml(text: &str) -> Result<Value, serde_saphyr::Error> {
+    let options = serde_saphyr::options! {
+        lowercase_radix_prefixes_only: true,
+        with_snippet: false,
+    };
+
+    let mut document: Tree = serde_saphyr::from_str_with_options(text, options.clone())?;
+    if has_long_number(&document) {
+        restore_text(&mut document, &serde_saphyr::from_str_with_options(text, options)?, text);
+    }
+    Ok(Value::from(document))
+}
+
+/// Chooses the error of the format that the author of `text` probably meant.
+fn likelier_error(text: &str, json_error: Problems, yaml_error: Problems) -> Problems {
+    // A quoted key or a `//` comment after the brace shows that JSON was meant.
+    let first = text.trim_start_matches(|c: char| c.is_whitespace() || "[{".contains(c));
+    if !first.starts_with(['"', '/']) {
+        return yaml_error;
+    }
+
+    let has_comment = text.lines().any(|line| line.trim_start().starts_with("//"));
+    if has_comment {
+        json_error
+            .hint("JSON does not support comments; use YAML with # comments instead".to_owned())
+    } else {
+        json_error
+    }
+}
+
+fn parse_json(text: &str) -> Result<Tree, Problems> {
+    serde_json::from_str(text).map_err(|error| {
+        let shown = error.to_string();
+        let position = format!(" at line {} column {}", error.line(), error.column());
+        let why = shown.strip_suffix(&position).unwrap_or(&shown);
+        syntax("JSON", error.line() as u64, error.column() as u64, why)
+    })
+}
+
+fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
+    let options = serde_saphyr::options! {
+        budget: budget! {
+            max_events: DOCUMENT_NODES * 2,
+            max_nodes: DOCUMENT_NODES,
+            max_documents: DOCUMENT_NODES,
+            max_depth: DOCUMENT_DEPTH,
+            flow_nesting_limit: DOCUMENT_DEPTH,
+            max_anchors: DOCUMENT_ALIASED,
+            max_aliases: DOCUMENT_ALIASED,
+        },
+        alias_limits: serde_saphyr::alias_limits! {
+            max_total_replayed_events: DOCUMENT_ALIASED,
+            max_replay_stack_depth: DOCUMENT_DEPTH,
+        },
+        // Validation reports duplicate keys later, with their pointers.
+        duplicate_keys: DuplicateKeyPolicy::PassThrough,
+        strict_booleans: true,
+        lowercase_radix_prefixes_only: true,
+        with_snippet: false,
+    };
+
+    let mut documents: Vec<Tree> = serde_saphyr::from_multiple_with_options(text, options.clone())
+        .map_err(|error| yaml_problems(text, &error))?;
+
+    if documents.iter().any(has_long_number) {
+        let places: Vec<Spanned<SpannedTree>> =
+            serde_saphyr::from_multiple_with_options(text, options)
+                .map_err(|error| yaml_problems(text, &error))?;
+        for (document, places) in documents.iter_mut().zip(&places) {
+            restore_text(document, places, text);
+        }
+    }
+
+    if documents.is_empty() {
+        return Err(Problems::whole(ProblemCode::Missing, "no rules found in the input"));
+    }
+    Ok(documents)
+}
+
+fn yaml_problems(text: &str, error: &serde_saphyr::Error) -> Problems {
+    if let Some(cause) = copied(text) {
+        return Problems::whole(ProblemCode::Syntax, cause);
+    }
+
+    let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
+    let shown = error.without_snippet().to_string();
+    let suffix = format!(" at line {}, column {}", line, column);
+    let problems = syntax("YAML", line, column, shown.strip_suffix(&suffix).unwrap_or(&shown));
+
+    match unquoted_wildcard(text, (line, column)) {
+        Some(word) => problems.hint(format!("quote the value: \"{word}\"")),
+        None => problems,
+    }
+}
+
+/// Returns the word at this position if it begins with `*`. YAML reads such a word as an alias, but
+/// the author nearly always meant a host pattern.
+fn unquoted_wildcard(text: &str, (line, column): (u64, u64)) -> Option<&str> {
+    let line = text.lines().nth(usize::try_from(line).ok()?.checked_sub(1)?)?;
+    let skipped = usize::try_from(column).ok()?.checked_sub(1)?;
+    let (from, _) = line.char_indices().nth(skipped)?;
+    let rest = &line[from..];
+    let end = rest.find([' ', ',', ']', '}', '\t']).unwrap_or(rest.len());
+    Some(&rest[..end]).filter(|word| word.starts_with('*'))
+}
+
+fn syntax(form: &str, line: u64, column: u64, why: &str) -> Problems {
+    let why: String = why.split_whitespace().collect::<Vec<&str>>().join(" ");
+    let detail = format!("invalid {form}: line {line}, column {column}: {why}");
+    Problems::whole(ProblemCode::Syntax, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::documents::yaml::to_yaml;
+
+    const KEY: &str = "0x0123456789abcDEF0123456789abcdef";
+
+    fn documents(text: &str) -> Vec<Value> {
+        parse_text(text).unwrap().into_iter().map(Value::from).collect()
+    }
+
+    #[test]
+    fn long_integers_are_text_unless_they_are_plain_decimals() {
+        let negative = format!("-{KEY}");
+        let binary = format!("0b{}", "1".repeat(65));
+        let beyond_128_bits = format!("{KEY}ff");
+        let texts = [KEY, &negative, &binary, &beyond_128_bits, "1_000000000000000000000", "0XFF"];
+        let numbers = [
+            ("0xFF", json!(255)),
+            ("18446744073709551615", json!(u64::MAX)),
+            ("100000000000000000000000000000000", json!(1e32)),
+            ("-100000000000000000000000000000000", json!(-1e32)),
+            ("1e30", json!(1e30)),
+        ];
+
+        for (written, value) in texts.map(|it| (it, json!(it))).into_iter().chain(numbers) {
+            let text = format!("key: {written}");
+            let expected = json!({ "key": value });
+            assert_eq!(parse_kubectl_yaml(&text).unwrap(), expected);
+            assert_eq!(documents(&to_yaml(&expected).unwrap()), std::slice::from_ref(&expected));
+            assert_eq!(documents(&text), [expected]);
+        }
+    }
+
+    #[test]
+    fn long_integer_keeps_its_text_wherever_it_is() {
+        let text = format!(
+            "\u{feff}---\r\n---\r\ngröße: 1\r\n---\r\nbase: &base {{ key: &key {KEY} }} # é\r\n\
+             list: [1, *key]\r\nmerged: {{ <<: *base, {KEY}: 2 }}\r\n"
+        );
+        let second = json!({
+            "base": { "key": KEY }, "list": [1, KEY], "merged": { "key": KEY, KEY: 2 },
+        });
+        assert_eq!(documents(&text), [json!({ "größe": 1 }), second]);
+    }
+
+    #[test]
+    fn kubectl_dialect_has_more_booleans_and_no_duplicate_keys() {
+        assert_eq!(documents("skip: yes"), [json!({ "skip": "yes" })]);
+        assert_eq!(parse_kubectl_yaml("skip: yes").unwrap(), json!({ "skip": true }));
+
+        let error = parse_kubectl_yaml("token: secret\ntoken: secret").unwrap_err().to_string();
+        assert!(error.contains("duplicate") && !error.contains("secret"), "{error}");
+    }
+}
