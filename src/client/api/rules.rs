@@ -70,7 +70,7 @@ pub struct AppliedRule {
     pub id: String,
     pub version: u64,
     pub previous_version: u64,
-    pub(crate) outcome: Word<Outcome>,
+    pub outcome: Word<Outcome>,
     /// Whether this write has ended a rollout of the rule.
     pub ended_rollout: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -89,7 +89,7 @@ pub struct FetchedRule {
     pub retired: bool,
     /// How the version came about, such as `written` or `conflict`. Only set for an entry of the
     /// rule's history.
-    pub(crate) kind: Word<HistoryKind>,
+    pub kind: Word<HistoryKind>,
     /// The node at which the version was written without an orchestrator (an override). Only set
     /// for an entry of the rule's history.
     pub node: String,
