@@ -1,6 +1,5 @@
 //! The bodies of requests and responses: the same text in every run, which compresses like a page.
 
-use std::convert::Infallible;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-pub(crate) type Body = BoxBody<Bytes, Infallible>;
+pub(crate) type Body = BoxBody<Bytes, !>;
 
 pub(crate) const MAX_SIZE: usize = 2 << 20;
 const CHUNK_SIZE: usize = 6_000;

@@ -17,7 +17,7 @@ use crate::origin::Origins;
 use crate::tls::Identity;
 
 /// For a process to start or to end.
-const PROCESS_TIMEOUT: Duration = Duration::from_secs(120);
+const PROCESS_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Rules for hosts that get no requests. They fill the route table and train the control plane.
 const TENANTS: usize = 300;

@@ -32,7 +32,7 @@ type AnyError = Box<dyn std::error::Error + Send + Sync>;
 /// The connections that are open at the same time.
 const MAX_CLIENTS: usize = 24;
 /// Ends a workload that hangs. A workload normally takes a few seconds.
-const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(300);
+const WORKLOAD_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> ExitCode {

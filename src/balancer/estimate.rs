@@ -29,7 +29,7 @@ pub(super) use self::cost::Estimate;
 
 /// How long the latency of a target stays valid after its last sample, whether measured here or
 /// reported by a peer.
-pub const TTL: Duration = Duration::from_secs(600);
+pub const TTL: Duration = Duration::from_mins(10);
 /// The lower bound to which latency samples are clamped.
 pub(super) const MIN_MS: f64 = 0.01;
 /// The upper bound to which latency samples are clamped.

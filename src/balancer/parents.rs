@@ -210,7 +210,7 @@ fn is_detour(direct: Duration, legs: Legs) -> bool {
 }
 
 /// The time between two measurements of a region, while the target has misses.
-const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
+const MEASURE_INTERVAL: Duration = Duration::from_mins(1);
 /// The time after which a failed measurement is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a measurement is kept after it was due to be repeated.

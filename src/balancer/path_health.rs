@@ -12,7 +12,7 @@ use tradewind_model::moment::Moment;
 
 /// How long a failed relay is avoided. One request then tries it again, which may delay that
 /// request by `timeouts.connect`.
-const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
+const TRIAL_INTERVAL: Duration = Duration::from_mins(1);
 /// How long a parent is avoided for a target that it failed to serve.
 const UNSERVED_TTL: Duration = Duration::from_secs(30);
 /// How long reports show that all relays refused a request. Failed requests are shown for the same

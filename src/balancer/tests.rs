@@ -326,7 +326,7 @@ fn exploration_finds_recovered_target_with_little_traffic() {
     let mut rng = ChaCha8Rng::seed_from_u64(6);
     let mut now = start();
     cells.iter().zip([1.0, 30.0]).for_each(|(cell, net)| cell.observe_connect(ms(net), now));
-    let slow_until = now + Duration::from_secs(60);
+    let slow_until = now + Duration::from_mins(1);
     let (mut to_slow, mut sent, mut back_at) = (0u32, 0u32, None);
 
     while now < slow_until + Duration::from_secs(30) {

@@ -41,6 +41,8 @@ fn escape(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -49,7 +51,7 @@ mod tests {
         assert_eq!(printable(hostile), "a\\u001b[2Jb\\u000d\n\tc\\u202ed\\u009be\\udb40\\udc41");
         assert_eq!(one_line("a\nb\tc"), "a\\u000ab\\u0009c");
         let plain = "Zürich → 東京 👩‍🚀 \"\\";
-        assert!(matches!(one_line(plain), Cow::Borrowed(same) if same == plain));
+        assert_matches!(one_line(plain), Cow::Borrowed(same) if same == plain);
     }
 
     #[test]

@@ -237,6 +237,8 @@ fn placeholder_identity() -> Identity {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const ISSUED: u64 = 100;
@@ -281,7 +283,7 @@ mod tests {
 
         assert_eq!(check("", 0, "::ffff:10.1.255.1", EXPIRES - 1), Ok(()));
         assert_eq!(check("", 0, "10.1.0.1", EXPIRES), refused(BadToken::Expired));
-        assert!(matches!(check("", 0, "10.2.0.1", 0), Err(GroupRefusal::Address(_))));
+        assert_matches!(check("", 0, "10.2.0.1", 0), Err(GroupRefusal::Address(_)));
 
         for record in ["tradewind.revoked.group.edge", "tradewind.revoked.group-tokens.edge"] {
             assert_eq!(check(record, ISSUED, "10.1.0.1", 0), refused(BadToken::Revoked));

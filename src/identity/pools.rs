@@ -67,7 +67,7 @@ fn covers(pattern: &str, name: &str) -> bool {
 
 /// Whether `text` is a port name, or a prefix followed by `*`.
 pub fn is_port_pattern(text: &str) -> bool {
-    text == "*" || is_port_name(text.strip_suffix('*').unwrap_or(text))
+    text == "*" || is_port_name(text.trim_suffix('*'))
 }
 
 /// Adds port patterns to the entries of `Identity::hosts`.

@@ -352,7 +352,7 @@ mod tests {
         let certificate = |voucher: Voucher<'_>| {
             let identity = identity(cluster);
             let authority = ClusterCa::open(home.path(), voucher).unwrap();
-            authority.credentials(&identity, &[], Duration::from_secs(60)).unwrap()
+            authority.credentials(&identity, &[], Duration::from_mins(1)).unwrap()
         };
         let first = Voucher { cluster, key: &old, links: &[], vouched: None };
         let before = certificate(first);

@@ -33,9 +33,7 @@ impl<'a> PathCondition<'a> {
     pub(super) fn start(self) -> String {
         match self {
             PathCondition::Any => String::new(),
-            PathCondition::Regex(regex) => {
-                literal_start(regex.strip_prefix("(?i)").unwrap_or(regex)).0
-            }
+            PathCondition::Regex(regex) => literal_start(regex.trim_prefix("(?i)")).0,
             PathCondition::Prefix(text) | PathCondition::Exact(text) => text.to_owned(),
         }
     }

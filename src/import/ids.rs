@@ -12,7 +12,7 @@ pub(super) fn at_port(name: &str, port: Option<&str>) -> String {
 
 /// Strips the port suffix from an id. The result is the same for all ports of a route.
 pub fn without_port<'a>(id: &'a str, port: Option<&str>) -> &'a str {
-    id.strip_suffix(&at_port("", port)).unwrap_or(id)
+    id.trim_suffix(&at_port("", port))
 }
 
 /// Derives a unique rule id from `name`, and adds it to `taken`. The result is deterministic. If

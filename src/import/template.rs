@@ -108,10 +108,10 @@ impl<'a> TemplateEvaluator<'a> {
             }
             ("lower", [Text(text)]) => json!(text.to_lowercase()),
             ("trimPrefix", [Text(start), Text(text)]) => {
-                json!(text.strip_prefix(start.as_str()).unwrap_or(text))
+                json!(text.trim_prefix(start.as_str()))
             }
             ("trimSuffix", [Text(end), Text(text)]) => {
-                json!(text.strip_suffix(end.as_str()).unwrap_or(text))
+                json!(text.trim_suffix(end.as_str()))
             }
             ("replace", [Text(old), Text(new), Text(text)]) => {
                 json!(text.replace(old.as_str(), new))

@@ -177,7 +177,7 @@ fn refused(pattern: &str, error: &dyn Error, too_large: bool) -> RegexRefused {
     // A parser error spans several lines, and the last line has the reason.
     let text = error.to_string();
     let reason = text.lines().last().unwrap_or_default();
-    let reason = reason.strip_prefix("error: ").unwrap_or(reason).to_string();
+    let reason = reason.trim_prefix("error: ").to_string();
     RegexRefused { pattern: pattern.to_string(), reason, too_large }
 }
 

@@ -14,7 +14,7 @@ pub fn replace(sent: &str, taken: &str, new: &str) -> String {
         return new.to_string();
     }
 
-    let below = rest.strip_prefix('/').unwrap_or(rest);
+    let below = rest.trim_prefix('/');
     format!("{}/{below}", new.trim_end_matches('/'))
 }
 

@@ -265,7 +265,7 @@ fn beginning(pattern: &str) -> (String, bool) {
         return (text, false);
     }
 
-    let mut rest = pattern.strip_prefix('^').unwrap_or(pattern).chars().peekable();
+    let mut rest = pattern.trim_prefix('^').chars().peekable();
     while let Some(next) = rest.next() {
         let literal = match next {
             '\\' => rest.next().filter(char::is_ascii_punctuation),

@@ -114,7 +114,7 @@ impl PeerAddr {
     /// exchange host names.
     pub fn parse(url: &str) -> Option<PeerAddr> {
         let rest = url.strip_prefix("http://")?;
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let rest = rest.trim_suffix('/');
         rest.parse().ok().filter(|at: &SocketAddr| at.port() != 0).map(PeerAddr)
     }
 

@@ -245,9 +245,9 @@ impl Default for Timeouts {
             connect: Duration::from_secs(3),
             per_try: Timeouts::NO_LIMIT,
             // This equals nginx's default for `proxy_read_timeout`.
-            request: Duration::from_secs(60),
+            request: Duration::from_mins(1),
             grpc: Timeouts::NO_LIMIT,
-            idle: Duration::from_secs(300),
+            idle: Duration::from_mins(5),
             total: None,
         }
     }

@@ -24,7 +24,7 @@ use tradewind_model::protocol::follow::{RelayList, RelayNode};
 use crate::fleet::followers::{Follower, Followers};
 
 /// How long after the end of its stream a relay is still expected to reconnect.
-const RECONNECT_GRACE_PERIOD: Duration = Duration::from_secs(60);
+const RECONNECT_GRACE_PERIOD: Duration = Duration::from_mins(1);
 
 /// Everything that an orchestrator knows about relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

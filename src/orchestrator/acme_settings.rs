@@ -69,8 +69,8 @@ impl AcmeSettings {
 impl Default for AcmePace {
     fn default() -> AcmePace {
         AcmePace {
-            order: Duration::from_secs(600),
-            retry: Duration::from_secs(60),
+            order: Duration::from_mins(10),
+            retry: Duration::from_mins(1),
             look: Duration::from_secs(30),
         }
     }

@@ -26,7 +26,7 @@ const TURN_MS: u64 = 10_000;
 /// have already sent.
 const FIRST_TURN_DELAY: Duration = Duration::from_secs(15);
 /// How often the times of open problems are saved.
-const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+const SAVE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Runs the timers for evaluating, saving and notifying, until the orchestrator stops.
 pub(crate) async fn run(shared: ErasedArc<OrchestratorContext>) {

@@ -183,4 +183,4 @@ const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long followers may take to send their ledgers, if named nodes are queried too.
 const SHORT_FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one named node may take for a whole ledger.
-const PULL_TIMEOUT: Duration = Duration::from_secs(60);
+const PULL_TIMEOUT: Duration = Duration::from_mins(1);

@@ -213,7 +213,7 @@ impl ExecPlugin {
 const API_VERSIONS: [&str; 2] =
     ["client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"];
 /// How long a plugin may run. It usually calls an identity provider.
-const RUN_TIMEOUT: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_mins(1);
 /// The pause before a plugin runs again after a failure or a 401. Without it, retrying watches
 /// would call the identity provider many times a second.
 const RERUN_PAUSE: Duration = Duration::from_secs(5);

@@ -60,7 +60,7 @@ impl HeartbeatSender {
         failure
     }
 
-    async fn send_periodically(&mut self) -> std::convert::Infallible {
+    async fn send_periodically(&mut self) -> ! {
         let interval = (self.prefix.source.timeout / HEARTBEATS_PER_TIMEOUT).min(MAX_INTERVAL);
         let pause = interval.min(MIN_PAUSE);
         let mut changes = self.prefix.health.changes();

@@ -28,7 +28,7 @@ use super::prefix::SharedPrefix;
 
 /// How long a denied write is remembered. It is tried again afterwards, because a host becomes
 /// available once the rules of other writers no longer name it.
-const DENIAL_LIFETIME: Duration = Duration::from_secs(60);
+const DENIAL_LIFETIME: Duration = Duration::from_mins(1);
 /// The maximum number of refused rules that a heartbeat names.
 const MAX_NAMED: usize = 3;
 const MARK_DENIED: &str = "`sync` is not allowed to write its ownership marker; use a writer token \

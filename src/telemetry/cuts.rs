@@ -135,4 +135,4 @@ impl Cuts {
     }
 }
 
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);

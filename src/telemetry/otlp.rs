@@ -29,7 +29,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// The retry limit of an export. It is high on purpose, so that retries continue until the
 /// library's export timeout. This gives a collector time to restart.
 const MAX_RETRIES: usize = 100;
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct Collector {

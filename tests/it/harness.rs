@@ -15,7 +15,7 @@ use tokio::net::TcpSocket;
 
 /// How long a test waits for something that must happen. It only ends a test that would hang:
 /// claims about speed belong in simulations and benchmarks.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+pub const DEADLINE: Duration = Duration::from_mins(1);
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -132,7 +132,7 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
         begun: 0,
         scope: Scope::default(),
         paused: false,
-        stage_time: Duration::from_secs(60),
+        stage_time: Duration::from_mins(1),
         unclear: Unclear::Wait,
         began: WallTime(0),
         author: String::new(),

@@ -29,7 +29,7 @@ use crate::state::selector::Selector;
 pub(crate) const LASTING_HANG: Duration = Duration::from_secs(5);
 /// The shortest hang that ejects a target without a comparison probe, even if the rule has a
 /// shorter timeout. A shorter hang may be a gap in the network.
-pub(super) const ENDLESS_HANG: Duration = Duration::from_secs(60);
+pub(super) const ENDLESS_HANG: Duration = Duration::from_mins(1);
 /// The wait after which an abandoned request may have been a long poll. It then confirms a hang only
 /// with the further evidence that `stuck` describes.
 const LONG_POLL_MS: f64 = 20_000.0;

@@ -13,7 +13,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// their silence is certain sooner.
 const RELAY_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A silent connection is closed after this time, even without an alternative.
-pub const MAX_SILENCE: Duration = Duration::from_secs(120);
+pub const MAX_SILENCE: Duration = Duration::from_mins(2);
 /// How long a connection to a target is silent before the target is tested against its
 /// alternatives. An earlier test would not close the connection any sooner.
 const FIRST_COMPARISON: Duration = Duration::from_secs(6);

@@ -11,7 +11,7 @@ use crate::TargetCell;
 pub const MAX_CONNECT_WAIT: Duration = Duration::from_secs(20);
 /// The longest outage during which requests keep waiting for a connection. After it, they fail
 /// quickly instead of piling up.
-const MAX_GAP: Duration = Duration::from_secs(60);
+const MAX_GAP: Duration = Duration::from_mins(1);
 /// How long connections must keep being late before the target is reported. A shorter period may be
 /// a few lost packets.
 const REPORTED_GAP: Duration = Duration::from_secs(1);

@@ -32,10 +32,10 @@ use super::health::RelayHealth;
 /// The number of detours to each region. Each uses a different transit region.
 const DETOURS_PER_REGION: usize = 3;
 /// The time between probes of a detour that is kept in reserve.
-const RESERVE_INTERVAL: Duration = Duration::from_secs(300);
+const RESERVE_INTERVAL: Duration = Duration::from_mins(5);
 /// The minimum time between two alarms. An alarm is a late direct probe that triggers probes of the
 /// reserves.
-const ALARM_PAUSE: Duration = Duration::from_secs(60);
+const ALARM_PAUSE: Duration = Duration::from_mins(1);
 /// How long after a late probe all relays behind a broken link have failed their probes. A failure
 /// within this time does not probe the reserve detours a second time.
 const ALARM_LIFETIME: Duration = Duration::from_secs(5);

@@ -268,16 +268,16 @@ impl RelayHealth {
 /// or a drain.
 const ACTIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between probes of a relay that receives no requests.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 /// How long after its last request a relay is still probed at `ACTIVE_INTERVAL`.
-const IN_USE_PERIOD: Duration = Duration::from_secs(60);
+const IN_USE_PERIOD: Duration = Duration::from_mins(1);
 /// The delay between the first failure and the next probe. It doubles with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// The longest time between probes of an unreachable relay.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The time without a failure after which the backoff is reset. Without this delay, a relay that
 /// passes probes but fails requests would receive requests again every second.
-const STABLE_AFTER: Duration = Duration::from_secs(60);
+const STABLE_AFTER: Duration = Duration::from_mins(1);
 /// The largest share by which jitter shortens an interval.
 const MAX_JITTER: f64 = 0.25;
 /// The number of consecutive successful probes after which a failed relay is trusted again.

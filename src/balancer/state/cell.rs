@@ -374,4 +374,4 @@ impl TargetCell {
 const REPORTED_HANG: Duration = Duration::from_secs(5);
 /// How long after the last exploration a hang is still reported. Without requests, nothing would
 /// show that it has ended.
-const HANG_EVIDENCE_TTL: Duration = Duration::from_secs(60);
+const HANG_EVIDENCE_TTL: Duration = Duration::from_mins(1);

@@ -71,7 +71,7 @@ fn counts(balance: &Balance, servers: &[Server], requests: Requests<'_>) -> Vec<
                 RequestOutcome::Failed(AttemptFault::Unreachable),
             )
         });
-        now = now + Duration::from_secs(60);
+        now = now + Duration::from_mins(1);
         assert_eq!(cell.availability(now), Availability::HalfOpen);
     }
     let shortlist = Shortlist::default();

@@ -279,7 +279,7 @@ fn ejection_is_reported_once_despite_failed_trials() {
     let rule = Selector::default();
     let mut now = start();
     let mut request = |outcome| {
-        now = now + Duration::from_secs(60);
+        now = now + Duration::from_mins(1);
         cell.end(cell.begin(&rule, None, now), now, outcome, &rule, &Outlier::default(), 0.5)
     };
 

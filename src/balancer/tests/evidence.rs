@@ -1,5 +1,7 @@
 //! What counts as evidence against a target, and how it is put into words.
 
+use std::assert_matches;
+
 use super::*;
 use crate::choose::pick::unmeasured;
 use crate::explain::{BalanceExplanation, explain};
@@ -86,7 +88,7 @@ fn reported_traffic_share_reflects_recent_requests() {
         |regions: &TwoRegions| regions.explain().places.iter().map(|it| it.share).collect();
     let real: Vec<f64> = shares(&regions);
     assert!((real[0] - 0.75).abs() < 0.02 && (real[1] - 0.25).abs() < 0.02, "{real:?}");
-    regions.now = regions.now + Duration::from_secs(120);
+    regions.now = regions.now + Duration::from_mins(2);
     assert!(shares(&regions)[0] > 0.999);
 }
 
@@ -133,9 +135,9 @@ fn three_overdue_requests_mark_target_as_stalled() {
     let mut lost = vec![regions.begin(500.0)];
     assert_eq!(regions.penalty(), None);
     lost.push(regions.begin(500.0));
-    assert!(matches!(regions.penalty(), Some(PenaltyReason::Slower(_))));
+    assert_matches!(regions.penalty(), Some(PenaltyReason::Slower(_)));
     lost.push(regions.begin(500.0));
-    assert!(matches!(regions.penalty(), Some(PenaltyReason::Stalled(factor)) if factor > 20.0));
+    assert_matches!(regions.penalty(), Some(PenaltyReason::Stalled(factor)) if factor > 20.0);
     let shown = PenaltyReason::of_target(&regions.cells[0], regions.now).unwrap().to_string();
     assert!(shown.starts_with("it hangs or has slowed down"), "{shown}");
     regions.answer(21.0);
@@ -153,7 +155,7 @@ fn abandoned_requests_penalise_target_without_ejecting_it() {
     assert_eq!(regions.penalty(), None, "they did not wait as long as usual");
     (0..3).for_each(|_| give_up(&mut regions, 7_000.0));
     (0..50).for_each(|_| give_up(&mut regions, 5.0));
-    assert!(matches!(regions.penalty(), Some(PenaltyReason::Stalled(_))));
+    assert_matches!(regions.penalty(), Some(PenaltyReason::Stalled(_)));
     assert_eq!(regions.availability(), Availability::Ready, "clients eject nobody");
 }
 

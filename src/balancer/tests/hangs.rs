@@ -30,7 +30,7 @@ impl Clients {
             patience: Duration::from_secs(patience),
             ending: ABANDONED,
             waiting: VecDeque::new(),
-            timeout: Duration::from_secs(60),
+            timeout: Duration::from_mins(1),
             failover_cost: FailoverCost::Moving,
             loses_comparisons: true,
             comparisons: VecDeque::new(),
@@ -125,7 +125,7 @@ fn burst_of_slow_requests_does_not_trigger_failover() {
     clients.send(1, "/orders", |_| true);
     clients.send(20, "/orders", |_| false);
     assert!(!clients.send(60, "/orders", |_| true).contains(&1));
-    clients.patience = Duration::from_secs(600);
+    clients.patience = Duration::from_mins(10);
     assert!(clients.send(120, "/orders", |_| true).contains(&1), "unless they never end");
 }
 

@@ -1,5 +1,7 @@
 //! Which of the equally near targets count as slow, and when they are tried again.
 
+use std::assert_matches;
+
 use super::*;
 use crate::explain::explain;
 use crate::penalty_reason::PenaltyReason;
@@ -143,7 +145,7 @@ fn shared_slowdown_does_not_penalise_any_target() {
 fn explanation_reports_slow_target_as_unused() {
     let mut rule = TwoTargets::new();
     rule.send(300, [200.0, 20.0]);
-    let later = rule.now + Duration::from_secs(60);
+    let later = rule.now + Duration::from_mins(1);
     let candidates = rule.cells.each_ref().map(Candidate::new);
     let criteria = Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
 
@@ -151,7 +153,7 @@ fn explanation_reports_slow_target_as_unused() {
     let reasons = PenaltyReason::beside_siblings(&targets, &candidates, |_, _| true, later);
 
     assert!(targets[0].share < 0.01, "{targets:?}");
-    assert!(matches!(reasons[..], [Some(PenaltyReason::Reserve(3.0..)), None]), "{reasons:?}");
+    assert_matches!(reasons[..], [Some(PenaltyReason::Reserve(3.0..)), None], "{reasons:?}");
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl Site {
         let index = if cell_of(picked).claim_diversion(request, *now) { STANDBY } else { picked };
         let cell = cell_of(index);
         let mut attempt = cell.begin(selector, None, *now);
-        let timeout = Duration::from_secs(60);
+        let timeout = Duration::from_mins(1);
         cell.ask_for(&mut attempt, path, selector, outlier, timeout, || FailoverCost::Moving);
 
         if silent.contains(&index) {

@@ -8,7 +8,7 @@ fn slow_upload_does_not_penalise_target() {
     let outlier = Outlier::default();
     let locality = selector.add_locality(selector.locate(&cell, None), begun);
     let cost = |now| cell.estimate(&locality, &selector, now).cost().total;
-    let later = begun + Duration::from_secs(60);
+    let later = begun + Duration::from_mins(1);
     let before = cost(begun);
 
     let mut upload = cell.begin(&selector, None, begun);
@@ -27,7 +27,7 @@ fn slow_upload_does_not_penalise_target() {
 
     let mut upload = cell.begin(&selector, None, later);
     cell.pause_for_upload(&mut upload, &selector);
-    let end = later + Duration::from_secs(60);
+    let end = later + Duration::from_mins(1);
     cell.end(upload, end, ABANDONED, &selector, &outlier, 0.5);
     assert_eq!((cell.in_flight(), cell.open()), (0, 0));
     assert_eq!(cell.readings(later).unwrap(), told);

@@ -334,4 +334,4 @@ pub const NO_ORCHESTRATOR_ADVICE: &str = "start an orchestrator with `tradewind 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time allowed for connecting and a health check when another orchestrator can be tried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);

@@ -163,7 +163,7 @@ mod tests {
             kind: SourceKind::Docker,
             fingerprint: fingerprint(identity),
             name: "web1".to_owned(),
-            timeout: Duration::from_secs(60),
+            timeout: Duration::from_mins(1),
         }
     }
 

@@ -109,7 +109,6 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use http_body::Frame;
     use http_body_util::{Full, StreamBody};
@@ -125,7 +124,7 @@ mod tests {
     #[tokio::test]
     async fn request_bodies_share_memory_budget() {
         let memory = BodyMemory::new(1, 3 << 10);
-        let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
+        let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, !>>(1);
         let first = tokio::spawn({
             let memory = memory.clone();
             let body = StreamBody::new(ReceiverStream::new(frames));

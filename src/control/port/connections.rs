@@ -46,7 +46,7 @@ impl Default for PortBounds {
             per_source: 256,
             // This exceeds the interval at which neighbours compare their rules, so that their
             // connections stay open in between.
-            head: Duration::from_secs(60),
+            head: Duration::from_mins(1),
             stalled: Duration::from_secs(30),
             spare: 0,
         }
@@ -317,7 +317,7 @@ fn source_of(address: IpAddr) -> IpAddr {
 /// The maximum number of accepted connections that wait to be served.
 const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The minimum time between two log messages about a limit.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// The pause after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The largest request head; peers send small ones.

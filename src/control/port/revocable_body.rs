@@ -87,7 +87,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
     use std::sync::Arc;
     use std::sync::atomic::AtomicBool;
     use std::sync::atomic::Ordering::Relaxed;
@@ -102,7 +101,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stream_closes_when_permission_is_revoked() {
         for is_busy in [false, true] {
-            let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
+            let (sender, frames) = mpsc::channel::<Result<Frame<Bytes>, !>>(1);
             tokio::spawn(async move {
                 while is_busy
                     && sender.send(Ok(Frame::data(Bytes::from_static(b"x")))).await.is_ok()

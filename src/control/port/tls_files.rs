@@ -14,7 +14,7 @@ use super::background;
 /// Interval between checks of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks for expired certificates.
-const WARN_EVERY: Duration = Duration::from_secs(60);
+const WARN_EVERY: Duration = Duration::from_mins(1);
 
 /// Reloads the certificates of the command-line flag `flag` when they change, until `ended` becomes
 /// true.

@@ -325,7 +325,7 @@ impl PortAuthenticator {
 const REQUIRED: &str = "this port requires `authorization: Bearer TOKEN` (--token-file)";
 const SCHEME: &[u8] = b"Bearer ";
 /// The minimum time between two log messages about refused calls.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {

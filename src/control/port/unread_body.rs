@@ -3,7 +3,6 @@
 //! Hyper would otherwise reset the stream after the response. curl 7 then reports a stream error
 //! and hides the response, which says why the request was refused.
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -21,10 +20,7 @@ use tradewind_model::lock::Locked;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Gets the router's response, and discards the rest of an HTTP/2 request before returning it.
-pub(super) async fn respond(
-    router: Router,
-    request: Request<Incoming>,
-) -> Result<Response, Infallible> {
+pub(super) async fn respond(router: Router, request: Request<Incoming>) -> Result<Response, !> {
     if request.version() != Version::HTTP_2 || request.body().is_end_stream() {
         return router.oneshot(request.map(axum::body::Body::new)).await;
     }
@@ -93,7 +89,7 @@ mod tests {
 
         let chunks = tokio_stream::once("late").then(move |chunk| async move {
             tokio::time::sleep(delay).await;
-            Ok::<_, Infallible>(chunk)
+            Ok::<_, !>(chunk)
         });
         let body = axum::body::Body::from_stream(chunks);
         let request = Request::post(format!("http://node{path}")).body(body).unwrap();

@@ -50,7 +50,7 @@ pub(super) fn merge(base: &mut Value, over: Value) {
         }
 
         // Discard the old value of a command, and of a key with `!override`.
-        let name = key.strip_suffix(OVERRIDE).unwrap_or(&key);
+        let name = key.trim_suffix(OVERRIDE);
         let slot = base.entry(name).or_insert(Value::Null);
         let is_command = matches!(name, "command" | "entrypoint") && !value.is_object();
         if name != key || is_command {
@@ -79,7 +79,7 @@ fn merge_pairs(base: &mut Value, over: &Value) {
 
 fn as_list(pairs: &Value) -> Vec<Value> {
     let entry = |(name, value): (&String, &Value)| {
-        let name = name.strip_suffix(OVERRIDE).unwrap_or(name);
+        let name = name.trim_suffix(OVERRIDE);
         json!(text_of(value).map_or(name.to_owned(), |value| format!("{name}={value}")))
     };
 

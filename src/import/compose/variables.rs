@@ -39,7 +39,7 @@ fn interpolate(text: &str, variables: Variables<'_>, depth: usize) -> String {
         let (expression, next) = braced(after).unwrap_or_else(|| split_name(after));
         if expression.is_empty() {
             filled.push('$');
-            rest = after.strip_prefix('$').unwrap_or(after);
+            rest = after.trim_prefix('$');
         } else {
             filled.push_str(&evaluate(expression, variables, depth));
             rest = next;
@@ -100,7 +100,7 @@ pub(super) fn read_env(text: &str, outer: Variables<'_>, entries: &mut BTreeMap<
         if !line.starts_with('#')
             && let Some(at) = line.find(['=', ':'])
         {
-            let name = line[..at].strip_prefix("export ").unwrap_or(&line[..at]).trim();
+            let name = line[..at].trim_prefix("export ").trim();
             let variables = |name: &str| outer(name).or_else(|| entries.get(name).cloned());
             let value = match quoted(rest[at + 1..].trim_start_matches([' ', '\t'])) {
                 Some((value, after)) => {

@@ -156,9 +156,7 @@ pub(super) fn narrower<'a>(
 /// The hosts that two patterns have in common.
 pub(super) fn intersection(one: &str, other: &str) -> Option<String> {
     let includes = |pattern: &str, host: &str| {
-        pattern
-            .strip_prefix('*')
-            .is_some_and(|suffix| host.strip_prefix('*').unwrap_or(host).ends_with(suffix))
+        pattern.strip_prefix('*').is_some_and(|suffix| host.trim_prefix('*').ends_with(suffix))
     };
 
     if one == other || includes(other, one) {

@@ -326,7 +326,7 @@ fn braces_to_expression(text: &str, any: &str) -> String {
         let group =
             if is_name { format!("(?<{name}>{pattern})") } else { format!("(?:{pattern})") };
         expression.push_str(&group);
-        rest = next.strip_prefix('}').unwrap_or(next);
+        rest = next.trim_prefix('}');
     }
 
     expression.push_str(&literal(rest));

@@ -99,7 +99,7 @@ impl PathEdit {
     /// Builds the edit for a regex replacement. An expression that only replaces a prefix becomes
     /// the simpler `Move`.
     pub(crate) fn of_expression(expression: &str, replacement: &str) -> PathEdit {
-        let (start, rest) = literal_start(expression.strip_prefix('^').unwrap_or(expression));
+        let (start, rest) = literal_start(expression.trim_prefix('^'));
         let to = ["/$1", "/${1}"].iter().find_map(|end| replacement.strip_suffix(end));
 
         match (start.strip_suffix('/'), to) {
@@ -172,7 +172,7 @@ fn apply_move(alternative: Alternative, prefixes: &[String], to: &str) -> Result
 /// Replaces the prefix of a path, and keeps a slash between the new prefix and the rest.
 fn replace_start(path: &str, prefix: &str, to: &str) -> String {
     let rest = &path[prefix.len()..];
-    format!("{to}/{}", rest.strip_prefix('/').unwrap_or(rest))
+    format!("{to}/{}", rest.trim_prefix('/'))
 }
 
 /// Builds the alternatives that replace the prefix `start` by `new`. Whole segments use
@@ -242,7 +242,7 @@ fn apply_expression(
     }
 
     // Convert the expression into one for the whole path, and the replacement into a template.
-    let named = with_named_groups(expression.strip_prefix('^').unwrap_or(expression));
+    let named = with_named_groups(expression.trim_prefix('^'));
     let mut path = template(replacement).ok_or_else(unclear)?;
     let is_open = !named.ends_with('$') && !named.ends_with(".*)") && !named.ends_with(".*");
     let mut regex = if is_open {

@@ -46,7 +46,7 @@ impl UrlRedirect {
         let unclear = || format!("failed to split {regex} into host and path");
 
         // Split the expression into scheme, host and path.
-        let expression = regex.strip_prefix('^').unwrap_or(&regex);
+        let expression = regex.trim_prefix('^');
         let (scheme, groups, rest) = SCHEMES
             .iter()
             .find_map(|(start, scheme, groups)| {

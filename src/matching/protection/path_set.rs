@@ -100,7 +100,7 @@ impl PathSet {
         }
 
         let example = fold(&lenient_regex::example(pattern)).into_owned();
-        let ending = example.strip_prefix(&own.start).unwrap_or(&example);
+        let ending = example.trim_prefix(&own.start);
         let sibling = [theirs.parent(), UNNAMED].concat();
         let is_shared = |path: &str| own.matches(path) && theirs.matches(path);
 

@@ -218,7 +218,7 @@ fn bit(length: usize) -> u64 {
 /// Prefixes over `longest` bytes are skipped, so that a path of many slashes costs no more than a
 /// usual path.
 pub(super) fn prefixes(path: &str, longest: usize) -> impl Iterator<Item = &str> {
-    let trimmed = if path.len() > 1 { path.strip_suffix('/').unwrap_or(path) } else { path };
+    let trimmed = if path.len() > 1 { path.trim_suffix('/') } else { path };
     let rooted = trimmed.starts_with('/');
     let first = if trimmed.len() <= longest {
         Some(trimmed)

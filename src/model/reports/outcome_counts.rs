@@ -67,7 +67,7 @@ words! {
 }
 
 /// The longest downtime of a target that is still attributed to a deployment.
-pub const MAX_PLANNED_DOWNTIME: Duration = Duration::from_secs(600);
+pub const MAX_PLANNED_DOWNTIME: Duration = Duration::from_mins(10);
 
 /// Requests, and how many of them had each symptom.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

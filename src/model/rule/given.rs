@@ -132,7 +132,7 @@ mod tests {
         site.retry.attempts = Some(5);
         let both = rule.or(&site);
         let timeouts = both.timeouts.complete();
-        assert_eq!(timeouts.request, Duration::from_secs(60));
+        assert_eq!(timeouts.request, Duration::from_mins(1));
         assert_eq!(timeouts.idle, Timeouts::NO_LIMIT);
         assert_eq!(Retry::from_given(&both.retry), Retry { attempts: 5, ..Retry::default() });
         assert_eq!(Given::default().or(&site), site);

@@ -26,7 +26,7 @@ const PRIOR_REQUESTS: f64 = 20.0;
 /// requests, because such symptoms also occur in healthy traffic.
 const ORDINARY_RATIO: u64 = 20;
 /// How long a rule remains a candidate after its bad requests last triggered sampling.
-const SAMPLING_TIME: Duration = Duration::from_secs(60);
+const SAMPLING_TIME: Duration = Duration::from_mins(1);
 
 /// The number of samples per summary from which the node learns which paths work. They are divided
 /// among the rules that are not being examined.

@@ -118,7 +118,7 @@ const MAX_SKEW_MS: u64 = 5_000;
 /// How long a reading takes precedence over newer readings with more delay.
 const BEST_READING_LIFETIME: Duration = Duration::from_secs(10);
 /// Readings older than this are ignored.
-const MAX_READING_AGE: Duration = Duration::from_secs(60);
+const MAX_READING_AGE: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {
@@ -181,7 +181,7 @@ mod tests {
         clocks.heard("a", WallTime(OWN.0 - 3_000), OWN, later);
         assert_eq!(clocks.largest(later), Duration::from_millis(20));
         clocks.heard("a", WallTime(OWN.0 - 60_000), OWN, later);
-        assert_eq!(clocks.largest(later), Duration::from_secs(60), "it was set");
+        assert_eq!(clocks.largest(later), Duration::from_mins(1), "it was set");
         assert!(clocks.finding(later + MAX_READING_AGE).is_none(), "it says nothing any more");
     }
 }

@@ -17,7 +17,7 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::{Overview, Rules};
 
 /// Overflow is what a `capacity` is for, so it is reported only once it has lasted this long.
-const LASTING_OVERFLOW: Duration = Duration::from_secs(600);
+const LASTING_OVERFLOW: Duration = Duration::from_mins(10);
 
 /// Returns warnings about standbys in use and regions without a target, for the rules with traffic.
 pub(crate) fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {

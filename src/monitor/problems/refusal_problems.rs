@@ -34,7 +34,7 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 const MAIN_REASON_SHARE: f64 = 0.5;
 /// How long after its commit a rise in refusals is an error. After that the refusals are probably
 /// intended, and the rise is a warning until `BLAME_PERIOD` ends.
-pub(crate) const ERROR_PERIOD: Duration = Duration::from_secs(1_800);
+pub(crate) const ERROR_PERIOD: Duration = Duration::from_mins(30);
 /// At this share of refused requests, the refused clients are examined even if no rise was
 /// detected.
 const SHARE_MIN: f64 = 0.2;

@@ -24,7 +24,7 @@ const MANY_CLIENTS: u32 = 8;
 const LIMIT_DELAY_SECONDS: u64 = 110;
 /// How long a change from before the start of this process can be blamed. The rule may have served
 /// clients after the change, without this process observing it.
-const UNOBSERVED_AGE_MAX: Duration = Duration::from_secs(300);
+const UNOBSERVED_AGE_MAX: Duration = Duration::from_mins(5);
 
 /// A change after which clients are refused.
 #[derive(Clone, Copy, Debug)]

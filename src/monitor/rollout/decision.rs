@@ -273,10 +273,10 @@ pub(crate) const LEAST_TIME: Duration = Duration::from_secs(5);
 /// How long a stage waits for its nodes to reconnect before another node replaces them.
 pub(crate) const ABSENCE: Duration = Duration::from_secs(10);
 /// How long the latencies from before a rollout remain a valid baseline.
-const LATENCY_BASELINE_LIFETIME: Duration = Duration::from_secs(600);
+const LATENCY_BASELINE_LIFETIME: Duration = Duration::from_mins(10);
 /// The period that the stats from before a rollout are assumed to cover. Nodes report one to two
 /// minutes, or less if the node or the rule is new.
-const BASELINE_PERIOD: Duration = Duration::from_secs(60);
+const BASELINE_PERIOD: Duration = Duration::from_mins(1);
 /// The minimum number of expected requests for their absence to be significant.
 const MIN_EXPECTED_REQUESTS: f64 = 200.0;
 /// The share of the expected requests that must arrive.

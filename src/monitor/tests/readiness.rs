@@ -64,7 +64,7 @@ fn reports_unready_regions_with_cause() {
          target on the affected nodes"
     );
 
-    assert!(not_ready_problems(&traffic, NOW + Duration::from_secs(60)).is_empty());
+    assert!(not_ready_problems(&traffic, NOW + Duration::from_mins(1)).is_empty());
 }
 
 #[test]

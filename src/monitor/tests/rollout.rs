@@ -4,6 +4,7 @@
 //! The tests check that at most 10 of 10,000 good versions are rolled back, and that a version
 //! whose requests all fail is detected after five to eight requests, however rare they are.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
@@ -71,7 +72,7 @@ fn rollout() -> Rollout {
         begun: 0,
         scope: Scope::default(),
         paused: false,
-        stage_time: Duration::from_secs(60),
+        stage_time: Duration::from_mins(1),
         unclear: Unclear::Wait,
         began: WallTime(0),
         author: String::new(),
@@ -287,16 +288,16 @@ fn rollout_stage_waits_for_enough_requests() {
     let hour = Duration::from_hours(1);
     let told = |unclear| Rollout { unclear, ..sim.rollout.clone() };
     let later = hour + LEAST_TIME;
-    assert!(matches!(sim.decide_on(&told(Unclear::Continue(hour))), Decision::Advance(_)));
-    assert!(matches!(sim.decide_on(&told(Unclear::Continue(later))), Decision::Unclear(_)));
+    assert_matches!(sim.decide_on(&told(Unclear::Continue(hour))), Decision::Advance(_));
+    assert_matches!(sim.decide_on(&told(Unclear::Continue(later))), Decision::Unclear(_));
     assert_eq!(sim.decide_on(&told(Unclear::Revert(hour))), Decision::Revert(unclear.to_owned()));
 
     sim.rate = 1.0;
     for _ in 0..FEW {
-        assert!(matches!(sim.decide(), Decision::Unclear(_)));
+        assert_matches!(sim.decide(), Decision::Unclear(_));
         sim.second();
     }
-    assert!(matches!(sim.decide(), Decision::Advance(_)));
+    assert_matches!(sim.decide(), Decision::Advance(_));
 }
 
 #[test]
@@ -496,7 +497,7 @@ fn rollout_picks_another_node_when_canary_disconnects() {
     (sim.rollout.begun, sim.rollout.scope) = (step.begun, step.scope);
     let first = sim.rollout.scope.nodes[0].clone();
     sim.members.retain(|one| one.node != first);
-    assert!(matches!(sim.decide(), Decision::Wait(_)));
+    assert_matches!(sim.decide(), Decision::Wait(_));
     sim.now = sim.now + ABSENCE;
     let Decision::Advance(step) = sim.decide() else { panic!() };
     assert_eq!((step.begun, step.scope.nodes.len()), (1, 2));
@@ -514,7 +515,7 @@ fn paused_rollout_still_reverts_on_failures() {
     assert_eq!(sim.decide(), Decision::Wait("paused".to_owned()));
     sim.new = Quality { failed: 0.5, ..GOOD };
     (0..10).for_each(|_| sim.second());
-    assert!(matches!(sim.decide(), Decision::Revert(_)));
+    assert_matches!(sim.decide(), Decision::Revert(_));
 }
 
 #[test]
@@ -525,7 +526,7 @@ fn hanging_requests_revert_rollout_at_stage_timeout() {
     sim.second();
     let (mut situation, nodes) = sim.situation();
     situation.rules[0].1.new.waiting = 40;
-    assert!(matches!(decide(&sim.rollout, &situation, &nodes), Decision::Wait(_)));
+    assert_matches!(decide(&sim.rollout, &situation, &nodes), Decision::Wait(_));
     situation.elapsed = sim.rollout.stage_time;
     let Decision::Revert(why) = decide(&sim.rollout, &situation, &nodes) else { panic!() };
     assert_eq!(why, "shop: 40 requests awaiting a response, 0 answered");

@@ -17,7 +17,7 @@ fn daemon(fingerprint: &str) -> SyncSource {
         kind: SourceKind::Docker,
         fingerprint: fingerprint.to_owned(),
         name: "web1".to_owned(),
-        timeout: Duration::from_secs(60),
+        timeout: Duration::from_mins(1),
     }
 }
 

@@ -20,7 +20,7 @@ use super::stored_keys::StoredCopy;
 /// preferred, because the issuer may have withdrawn a stored one.
 pub(super) const STORED_KEYS_DELAY: Duration = Duration::from_secs(1);
 /// The time between two fetches if the response has no `Cache-Control`.
-const DEFAULT_REFRESH: Duration = Duration::from_secs(300);
+const DEFAULT_REFRESH: Duration = Duration::from_mins(5);
 /// The shortest refresh interval, which limits the load on the issuer.
 const MIN_REFRESH: Duration = Duration::from_secs(10);
 /// The longest refresh interval, which limits how long a withdrawn key is accepted.
@@ -30,7 +30,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// The longest pause between retries while the node has no keys.
 const MAX_RETRY: Duration = Duration::from_secs(10);
 /// The longest pause between retries while earlier keys are still in use.
-const MAX_RETRY_WITH_KEYS: Duration = Duration::from_secs(60);
+const MAX_RETRY_WITH_KEYS: Duration = Duration::from_mins(1);
 
 /// Publishes the keys that `fetch` returns, until no rule uses them.
 pub(super) async fn follow<F: Future<Output = Result<KeySetResponse, FetchError>>>(

@@ -15,7 +15,7 @@ use crate::subscriber::failure::FollowFailure;
 /// How long a failure that may resolve itself lasts before it is logged.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// Time between two warnings about the same failure.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The failures since the node last followed an orchestrator, and what was logged.
 #[derive(Debug, Default)]

@@ -5,7 +5,6 @@
 //! requests a second to one seed, and makes about one connection attempt a second to each
 //! orchestrator.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -228,7 +227,7 @@ impl ProvisionalTask {
     }
 
     /// Keeps the status of the node up to date.
-    async fn report(&self) -> Infallible {
+    async fn report(&self) -> ! {
         let mut reported = String::new();
         loop {
             let text = format!("provisional: {}", self.progress.text());

@@ -30,13 +30,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The period over which nodes spread their renewals after the cluster key was replaced.
 const RENEWAL_WINDOW: Duration = Duration::from_secs(10);
 /// How often the node checks whether its certificate is due for renewal.
-const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// How often a renewal is tried while the certificate has expired.
 const EXPIRED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between renewals of a certificate whose validity begins in the future.
 const NOT_YET_VALID_DELAY: Duration = Duration::from_hours(1);
 /// The shortest time between two warnings about the same failure.
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The task that renews the node's certificate.
 pub(crate) struct Renewal {

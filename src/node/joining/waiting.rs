@@ -136,7 +136,7 @@ async fn answer(
     }
 }
 
-async fn report(progress: &JoinProgress) -> std::convert::Infallible {
+async fn report(progress: &JoinProgress) -> ! {
     let mut warned: Option<Instant> = None;
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;

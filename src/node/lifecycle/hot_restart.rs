@@ -433,7 +433,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// succeed and then close. Only a later attempt shows that it is gone.
 const MAX_CONNECT_ATTEMPTS: usize = 3;
 /// How long a new process may take to load its rules and start serving.
-const START_DEADLINE: Duration = Duration::from_secs(60);
+const START_DEADLINE: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {

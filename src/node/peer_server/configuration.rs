@@ -1,7 +1,6 @@
 //! Serves reads of `/v1/configuration`: JSON for API clients, and protobuf for peers that pull
 //! rules.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Extension;
@@ -229,9 +228,7 @@ fn override_frames(view: &NodeView, ids: &[RuleId]) -> Vec<PullFrame> {
 /// Builds a streaming response. Each frame is encoded only after the previous one was sent.
 pub(super) fn frames(frames: Vec<PullFrame>) -> Response {
     let chunks = frames.into_iter().flat_map(|frame| {
-        pull_frame_chunks(&frame)
-            .map(|chunk| Ok::<_, Infallible>(chunk.freeze()))
-            .collect::<Vec<_>>()
+        pull_frame_chunks(&frame).map(|chunk| Ok::<_, !>(chunk.freeze())).collect::<Vec<_>>()
     });
 
     let mut response = Body::from_stream(tokio_stream::iter(chunks)).into_response();

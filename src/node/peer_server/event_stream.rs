@@ -1,7 +1,5 @@
 //! Builds the responses that stream server-sent events.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
@@ -12,6 +10,6 @@ use tradewind_control::port::event_stream::response;
 /// terminates an event.
 pub(super) fn event_stream(events: impl Stream<Item = Bytes> + Send + 'static) -> Response {
     let hello = tokio_stream::once(Bytes::from_static(b": events of this node\n\n"));
-    let events = hello.chain(events).map(Ok::<_, Infallible>);
+    let events = hello.chain(events).map(Ok::<_, !>);
     response(Body::from_stream(events))
 }

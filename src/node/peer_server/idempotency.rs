@@ -145,6 +145,8 @@ const MAX_REMEMBERED_WRITES: usize = limits::WRITE_IDS / 10;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::*;
@@ -160,19 +162,21 @@ mod tests {
         };
 
         let first = new(one);
-        assert!(matches!(look_up(&answers, &key, one), IdempotencyLookup::UnderWay));
-        assert!(matches!(look_up(&answers, &key, other), IdempotencyLookup::OtherWrite));
+        assert_matches!(look_up(&answers, &key, one), IdempotencyLookup::UnderWay);
+        assert_matches!(look_up(&answers, &key, other), IdempotencyLookup::OtherWrite);
 
         first.refused();
         drop(new(other));
-        assert!(
-            matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
+        assert_matches!(
+            look_up(&answers, &key, one),
+            IdempotencyLookup::OtherWrite,
             "outcome unknown"
         );
 
         new(other).refused();
-        assert!(
-            matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
+        assert_matches!(
+            look_up(&answers, &key, one),
+            IdempotencyLookup::OtherWrite,
             "still unknown"
         );
 
@@ -182,6 +186,6 @@ mod tests {
             panic!()
         };
         assert_eq!((status, body), (StatusCode::OK, json!(1)));
-        assert!(matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite));
+        assert_matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite);
     }
 }

@@ -277,6 +277,6 @@ async fn read_body(
 }
 
 /// The longest time from a request's head to the head of its response, including reading the body.
-const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
+const HANDLER_TIMEOUT: Duration = Duration::from_mins(1);
 /// The longest time from the head of a digest or usage request to the head of its response.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -154,7 +154,7 @@ fn read_list<'h>(
 
 /// Splits a list into its first entity tag and the text after the comma.
 fn split_tag(list: &str) -> Option<(&str, &str)> {
-    let opaque = list.strip_prefix("W/").unwrap_or(list).strip_prefix('"')?;
+    let opaque = list.trim_prefix("W/").strip_prefix('"')?;
     let length = list.len() - opaque.len() + opaque.find('"')? + 1;
     let (tag, rest) = list.split_at(length);
 
@@ -167,7 +167,7 @@ fn split_tag(list: &str) -> Option<(&str, &str)> {
 
 fn read_version(tag: &str) -> Result<(Version, Option<NodeId>), BadCondition> {
     let read = || {
-        let inside = tag.strip_prefix("\"v")?.strip_suffix('"')?;
+        let inside = tag.strip_circumfix("\"v", '"')?;
         let version = inside.split('~').next()?;
         let (number, node) = match version.split_once('.') {
             Some((number, node)) => (number, Some(NodeId::parse(node)?)),

@@ -33,7 +33,7 @@ use crate::peers::seed_client::{NO_SEED, SeedStatus, TOKEN_REFUSED, TOKEN_REVOKE
 /// The path prefix of the seed endpoints.
 pub(super) const PREFIX: &str = "/v1/seed/";
 /// The shortest time between two log messages about refused tokens.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Checks that a request has a valid group token. Also refuses the request if this node could have
 /// missed the token's revocation.

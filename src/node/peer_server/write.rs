@@ -230,7 +230,7 @@ fn read(
     reading: impl FnOnce(&str) -> Result<Vec<OverrideWrite>, JsonRulesError>,
 ) -> Result<Vec<OverrideWrite>, Box<ProblemDocument>> {
     let text = std::str::from_utf8(body).map_err(|error| Box::new(not_json(&error.to_string())))?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let text = text.trim_prefix('\u{feff}');
 
     // Even a short regular expression may take milliseconds to compile.
     let is_quick = text.len() <= QUICK_BYTES && !text.contains("regex");

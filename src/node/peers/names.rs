@@ -262,7 +262,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn seed_hostname_is_resolved_periodically() {
         let mut resolver = start(&["http://a.example:7500", "http://10.0.0.9:7500"]);
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_mins(1)).await;
         let failures = resolver.unresolved.load_full();
         assert!(failures["http://a.example:7500"].contains("timed out"), "{failures:?}");
         assert!(resolver.mailbox.try_recv().is_err(), "no message without a result");
@@ -278,7 +278,7 @@ mod tests {
         resolver.zone.lock().unwrap().insert(name.clone(), vec!["10.0.0.7:7500"]);
         assert_eq!(resolver.seeds().await, ["http://10.0.0.7:7500", "http://10.0.0.9:7500"]);
         resolver.zone.lock().unwrap().insert(name, Vec::new());
-        tokio::time::sleep(Duration::from_secs(120)).await;
+        tokio::time::sleep(Duration::from_mins(2)).await;
         assert!(resolver.mailbox.try_recv().is_err(), "known addresses stay in use");
         assert_eq!(resolver.unresolved.load().len(), 1, "the failure is reported");
         resolver.ended.send_replace(true);

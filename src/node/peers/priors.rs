@@ -34,7 +34,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between searches for expired measurements while some targets are unmeasured.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The longest interval between requests for a target that no neighbour knows.
-const MAX_INTERVAL: Duration = Duration::from_secs(120);
+const MAX_INTERVAL: Duration = Duration::from_mins(2);
 /// The limit on the targets that one request names. If more are due, all targets are requested.
 const MAX_NAMED: usize = 32;
 const NEIGHBOURS_PER_IMPORT: usize = 4;

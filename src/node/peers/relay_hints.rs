@@ -29,7 +29,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval while the node follows no orchestrator.
 const OUTAGE_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest interval while the node follows an orchestrator.
-const MAX_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Fetches relay hints as soon as there is a neighbour, and then at growing intervals until the
 /// node stops.

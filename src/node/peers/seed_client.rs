@@ -212,16 +212,18 @@ fn is_unexpired(server: &CertifiedPeer) -> Result<(), &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn only_revocation_and_refusal_invalidate_token() {
         let of =
             |code: &str| refusal(401, format!(r#"{{"code":"{code}","detail":"x"}}"#).as_bytes());
-        assert!(matches!(of("unauthorized"), SeedError::Unavailable(_)));
-        assert!(matches!(of(TOKEN_UNKNOWN), SeedError::Unavailable(_)));
-        assert!(matches!(of(TOKEN_REVOKED), SeedError::Revoked(_)));
-        assert!(matches!(of(TOKEN_REFUSED), SeedError::Refused(_)));
-        assert!(matches!(refusal(502, b"<html>"), SeedError::Unavailable(_)));
+        assert_matches!(of("unauthorized"), SeedError::Unavailable(_));
+        assert_matches!(of(TOKEN_UNKNOWN), SeedError::Unavailable(_));
+        assert_matches!(of(TOKEN_REVOKED), SeedError::Revoked(_));
+        assert_matches!(of(TOKEN_REFUSED), SeedError::Refused(_));
+        assert_matches!(refusal(502, b"<html>"), SeedError::Unavailable(_));
     }
 }

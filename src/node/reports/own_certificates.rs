@@ -186,4 +186,4 @@ fn at(seconds: u64) -> WallTime {
 
 /// The most names that fit into a list of a summary.
 const MAX_NAMES: usize = 16;
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_mins(1);

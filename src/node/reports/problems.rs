@@ -41,4 +41,4 @@ impl NodeProblems {
 }
 
 /// Time between two log entries about the same alarm.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);

@@ -77,7 +77,7 @@ mod tests {
         let readers = Arc::new(Readers::default());
         let shared = readers.clone();
         let first = tokio::task::spawn_blocking(move || {
-            shared.wait_until_current(Moment::START, Duration::from_secs(60));
+            shared.wait_until_current(Moment::START, Duration::from_mins(1));
             shared.state().is_outdated
         });
         readers.update_wanted().await;

@@ -123,7 +123,7 @@ impl CounterSnapshot {
     }
 }
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 /// The most rules in a snapshot.
 const MAX_RULES: usize = 50_000;
 /// Above this number of rules, a snapshot takes milliseconds and needs `run_blocking`.

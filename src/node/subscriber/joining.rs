@@ -138,6 +138,8 @@ fn certificates(sent: &[Bytes]) -> Vec<CertificateDer<'static>> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -148,8 +150,8 @@ mod tests {
         // A store without a majority, a fence, and the 401 of a server that is not an orchestrator.
         let not_grpc = Status::unauthenticated("grpc-status header missing, mapped from 401");
         for status in [Status::unavailable(""), Status::failed_precondition(""), not_grpc] {
-            assert!(matches!(join_error(&status), CallError::Unavailable(_)), "{status}");
-            assert!(matches!(renewal_error(&status), CallError::Unavailable(_)), "{status}");
+            assert_matches!(join_error(&status), CallError::Unavailable(_), "{status}");
+            assert_matches!(renewal_error(&status), CallError::Unavailable(_), "{status}");
         }
     }
 }

@@ -322,7 +322,7 @@ fn backoff(retry: AcmeRetry, failures: u32, left: Option<Duration>, pace: AcmePa
 /// How often a write is tried when it conflicts with concurrent writes.
 const MAX_WRITE_ATTEMPTS: usize = 10;
 /// The longest time between two checks of whether a name's DNS records point to the fleet yet.
-const MAX_REHEARSAL_INTERVAL: Duration = Duration::from_secs(600);
+const MAX_REHEARSAL_INTERVAL: Duration = Duration::from_mins(10);
 const DAY: Duration = Duration::from_hours(24);
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn parses_retry_after_as_seconds_or_date() {
         let now = UNIX_EPOCH + Duration::from_secs(784_111_770);
-        assert_eq!(read_wait("120", now), Some(Duration::from_secs(120)));
+        assert_eq!(read_wait("120", now), Some(Duration::from_mins(2)));
         let date = "Sun, 06 Nov 1994 08:49:37 GMT";
         assert_eq!(read_wait(date, now), Some(Duration::from_secs(7)));
         assert_eq!(read_wait("soon", now), None);

@@ -65,4 +65,4 @@ impl TxtRecord {
 }
 
 /// The time limit of the hook. Some name servers take a minute to publish a record.
-const HOOK_TIMEOUT: Duration = Duration::from_secs(300);
+const HOOK_TIMEOUT: Duration = Duration::from_mins(5);

@@ -186,4 +186,4 @@ async fn fetch_certificate(order: &mut Order) -> Result<String, Error> {
 const POLL_POLICY: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(250))
     .backoff(1.5)
-    .timeout(Duration::from_secs(120));
+    .timeout(Duration::from_mins(2));

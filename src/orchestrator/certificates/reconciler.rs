@@ -36,7 +36,7 @@ const MAX_ATTEMPTS: usize = 4;
 /// The longest sleep while no order is due.
 const IDLE_INTERVAL: Duration = Duration::from_hours(1);
 /// The longest pause of all orders after the account has hit a rate limit of the CA.
-const MAX_RATE_LIMIT_PAUSE: Duration = Duration::from_secs(300);
+const MAX_RATE_LIMIT_PAUSE: Duration = Duration::from_mins(5);
 /// The interval for polling a condition, such as whether nodes have the newest records. It also
 /// debounces changes of the ledger.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

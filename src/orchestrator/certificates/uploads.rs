@@ -32,7 +32,7 @@ use crate::store::key_file::ClusterKeys;
 /// How often a write is tried when it conflicts with concurrent writes.
 const MAX_WRITE_ATTEMPTS: usize = 10;
 /// How far the clock of an issuer may be ahead of ours.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
+const MAX_CLOCK_SKEW: Duration = Duration::from_mins(5);
 
 /// The keys that encrypt (seal) the private keys in one snapshot of the uploaded certificates.
 pub(crate) struct UploadKeys {

@@ -160,4 +160,4 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of uncompacted revisions from which a warning is logged.
 const MAX_UNCOMPACTED_REVISIONS: i64 = 10_000;
 /// The time within which etcd compacts, if it is set up as in docs/operate/high-availability.md.
-const COMPACTION_DELAY: Duration = Duration::from_secs(900);
+const COMPACTION_DELAY: Duration = Duration::from_mins(15);

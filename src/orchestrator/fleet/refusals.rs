@@ -84,6 +84,6 @@ impl RefusedNodes {
 }
 
 /// For how long a refusal is shown, and is not logged again.
-const RETENTION: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_mins(1);
 /// How many refused nodes are remembered; a longer list would not be read.
 const MAX_NODES: usize = 100;

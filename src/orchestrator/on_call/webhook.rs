@@ -19,9 +19,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The longest `Retry-After` that is obeyed. It is limited because no errors are reported during
 /// the pause.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(120);
+const MAX_RETRY_AFTER: Duration = Duration::from_mins(2);
 /// The default for how long an error that is not urgent has to last before it is posted.
-pub(super) const DEFAULT_DELAY: Duration = Duration::from_secs(600);
+pub(super) const DEFAULT_DELAY: Duration = Duration::from_mins(10);
 
 /// Where notifications are posted.
 #[derive(Clone)]

@@ -310,4 +310,4 @@ fn ended(change: &RecentChange) -> Option<RolloutStatus> {
 /// rules advances at that moment.
 const MAX_ATTEMPTS: usize = 3;
 /// The default time limit of a stage.
-const DEFAULT_STAGE_TIME: Duration = Duration::from_secs(60);
+const DEFAULT_STAGE_TIME: Duration = Duration::from_mins(1);

@@ -5,7 +5,6 @@
 //! counted. This layer therefore buffers such a request, and refuses it if it has unknown fields or
 //! would take too much memory. Malformed messages are left to the service.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -44,15 +43,15 @@ impl<S: NamedService> NamedService for Strict<S> {
 
 impl<S> Service<http::Request<Body>> for Strict<S>
 where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = !>,
     S: Clone + Send + 'static,
     S::Future: Send,
 {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
+    type Error = !;
+    type Future = Pin<Box<dyn Future<Output = Result<http::Response<Body>, !>> + Send>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), !>> {
         self.inner.poll_ready(context)
     }
 
@@ -138,7 +137,7 @@ const MESSAGE_PREFIX_BYTES: usize = 5;
 /// How many requests of the maximum size may be in memory at once.
 const MAX_LARGE_BODIES: usize = 4;
 /// How long reading a request may take, including the wait for other large requests.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {
@@ -150,7 +149,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unfinished_grpc_request_times_out() {
-        let first = Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[1; 5])));
+        let first = Ok::<_, !>(Frame::data(Bytes::from_static(&[1; 5])));
         let frames = tokio_stream::once(first).chain(tokio_stream::pending());
         let request = http::Request::new(Body::new(StreamBody::new(frames)));
         let memory = BodyMemory::new(1, 3 << 10);

@@ -87,6 +87,8 @@ const CACHE_BYTES: usize = 32 << 20;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use redb::ReadableDatabase;
 
     use super::*;
@@ -105,7 +107,7 @@ mod tests {
             opened.held.commits.ledger().head()
         );
         assert!(copy.writable(&path).is_err());
-        assert!(matches!(StoreFile::open(&path), Err(StoreError::Locked(_))));
+        assert_matches!(StoreFile::open(&path), Err(StoreError::Locked(_)));
     }
 
     #[test]

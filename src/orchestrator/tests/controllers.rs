@@ -233,7 +233,7 @@ async fn write_reaches_node_while_stats_thread_is_blocked() {
     let (release, released) = std::sync::mpsc::channel();
     fleet.intake.change(move |_| {
         locked.send(()).unwrap();
-        released.recv_timeout(Duration::from_secs(60)).unwrap_or_default()
+        released.recv_timeout(Duration::from_mins(1)).unwrap_or_default()
     });
     is_locked.await.unwrap();
 

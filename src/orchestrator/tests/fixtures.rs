@@ -29,7 +29,7 @@ use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use crate::{Orchestrator, OrchestratorOptions};
 
 /// Long enough for a busy machine; nothing waits for it when all is well.
-pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(super) async fn start(home: &Path) -> Orchestrator {
     let beacon_interval = Duration::from_millis(50);

@@ -1,5 +1,6 @@
 //! Nodes whose release is too old for the orchestrator, or for some of the fleet's rules.
 
+use std::assert_matches;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -70,7 +71,7 @@ async fn new_node_below_lowest_format_is_drained_and_refused() {
 
     let mut node = join_trusting(&orchestrator, UNSUPPORTED_FORMAT, None).await.unwrap();
 
-    assert!(matches!(node.next().await, Ok(FromOrchestrator::Drain(true))));
+    assert_matches!(node.next().await, Ok(FromOrchestrator::Drain(true)));
     assert_names_upgrade_step(&node.next().await.unwrap_err());
     assert!(problems_by_kind(&orchestrator)["node_refused"].contains("upgrade the whole fleet"));
     assert!(orchestrator.shared().fleet.followers().is_empty());
@@ -148,12 +149,12 @@ async fn outdated_node_is_drained_until_it_is_admitted() {
     apply(&orchestrator, json!({ "api": site_of_format_21("a.test") })).await.unwrap();
 
     let mut node = join_trusting(&orchestrator, 20, None).await.unwrap();
-    assert!(matches!(node.next().await, Ok(FromOrchestrator::Drain(true))));
+    assert_matches!(node.next().await, Ok(FromOrchestrator::Drain(true)));
     assert!(node.next().await.unwrap_err().message().contains("too old for site api"));
 
     apply(&orchestrator, json!({ "api": null })).await.unwrap();
     let mut node = join_trusting(&orchestrator, 20, None).await.unwrap();
-    assert!(matches!(node.next().await, Ok(FromOrchestrator::Drain(false))));
+    assert_matches!(node.next().await, Ok(FromOrchestrator::Drain(false)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

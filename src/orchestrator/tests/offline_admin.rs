@@ -1,7 +1,7 @@
 //! Claims about keys, backups and recovery of a stopped orchestrator.
 
-use std::fs;
 use std::path::Path;
+use std::{assert_matches, fs};
 
 use axum::routing::get;
 use tradewind_control::messages::peer::pull::encode_pull_frame;
@@ -59,7 +59,7 @@ async fn offline_recovery_restores_rules_from_node() {
 
     let dead = String::from("http://127.0.0.1:1");
     let alone = recover(options(home.path(), vec![dead.clone()])).await.unwrap_err();
-    assert!(matches!(alone, RecoverFailure::Refused(RecoverError::NothingFound)), "{alone}");
+    assert_matches!(alone, RecoverFailure::Refused(RecoverError::NothingFound), "{alone}");
 
     let from = vec![dead.clone(), peer(&ledger).await];
     let report = recover(options(home.path(), from)).await.unwrap();
@@ -105,7 +105,7 @@ async fn new_fleet_requires_flag_and_never_overwrites_existing_fleet() {
     orchestrator.shutdown().await;
 
     let refused = recover(anew(dead)).await.unwrap_err();
-    assert!(matches!(refused, RecoverFailure::Refused(RecoverError::Less { .. })), "{refused}");
+    assert_matches!(refused, RecoverFailure::Refused(RecoverError::Less { .. }), "{refused}");
     let report = recover(anew(vec![peer(&ledger).await])).await.unwrap();
     assert_eq!((report.branch, report.rules, report.orphaned), (ledger.position(), 3, 0));
 }
@@ -115,7 +115,7 @@ async fn recovery_leaves_keyless_running_or_healthy_store_untouched() {
     let home = tempfile::tempdir().unwrap();
     let empty = home.path().join("empty");
     let refused = recover(options(&empty, Vec::new())).await.unwrap_err();
-    assert!(matches!(refused, RecoverFailure::NoKey(_)), "{refused}");
+    assert_matches!(refused, RecoverFailure::NoKey(_), "{refused}");
     assert!(!empty.exists());
 
     stopped(home.path()).await;
@@ -124,7 +124,7 @@ async fn recovery_leaves_keyless_running_or_healthy_store_untouched() {
 
     let running = start(home.path()).await;
     let refused = recover(options(home.path(), Vec::new())).await.unwrap_err();
-    assert!(matches!(refused, RecoverFailure::Start(_)), "{refused}");
+    assert_matches!(refused, RecoverFailure::Start(_), "{refused}");
     assert_eq!(show_key(home.path()).unwrap(), running.public_key());
     running.shutdown().await;
 }
@@ -137,7 +137,7 @@ async fn backup_is_restorable_and_never_overwrites_files() {
 
     back_up(home.path(), &copy).unwrap();
     let again = back_up(home.path(), &copy).unwrap_err();
-    assert!(matches!(again, StoreError::Io { .. }), "{again}");
+    assert_matches!(again, StoreError::Io { .. }, "{again}");
 
     fs::rename(home.path().join("cluster.key"), restored.path().join("cluster.key")).unwrap();
     back_up(home.path(), &home.path().join("second")).expect("the keys may be kept elsewhere");

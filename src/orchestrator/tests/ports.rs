@@ -1,5 +1,6 @@
 //! Claims about who is let in, and about what the HTTP port answers.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -34,11 +35,11 @@ async fn non_loopback_listener_requires_token() {
     let local = OrchestratorOptions::local(home.path());
     let options = OrchestratorOptions { grpc_listen: open, ..local.clone() };
     let refused = Orchestrator::start(options).await;
-    assert!(matches!(refused, Err(OrchestratorError::OpenPort(_))));
+    assert_matches!(refused, Err(OrchestratorError::OpenPort(_)));
     let options = OrchestratorOptions { http_listen: open, ..local.clone() };
     assert!(Orchestrator::start(options).await.is_err());
     let empty = OrchestratorOptions { token: Some(String::new()), ..local };
-    assert!(matches!(Orchestrator::start(empty).await, Err(OrchestratorError::BadToken)));
+    assert_matches!(Orchestrator::start(empty).await, Err(OrchestratorError::BadToken));
 }
 
 #[tokio::test]
@@ -166,7 +167,7 @@ async fn orchestrators_can_share_process_but_not_data_directory() {
         running.push(start(home.path()).await);
     }
     let again = Orchestrator::start(OrchestratorOptions::local(homes[0].path())).await;
-    assert!(matches!(again, Err(OrchestratorError::Store(_))));
+    assert_matches!(again, Err(OrchestratorError::Store(_)));
     let clusters: std::collections::BTreeSet<_> =
         running.iter().map(Orchestrator::cluster).collect();
     assert_eq!(clusters.len(), 4);
@@ -205,7 +206,7 @@ async fn grpc_reflection_lists_services_and_descriptors() {
 
     let symbol = MessageRequest::FileContainingSymbol("tradewind.v1.RuleService".to_owned());
     let file = ask(symbol).await.message_response;
-    assert!(matches!(file, Some(MessageResponse::FileDescriptorResponse(_))));
+    assert_matches!(file, Some(MessageResponse::FileDescriptorResponse(_)));
     orchestrator.shutdown().await;
 }
 

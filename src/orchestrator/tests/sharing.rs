@@ -1,6 +1,7 @@
 //! Claims about orchestrators that share a store. They need `etcd`, and run with
 //! `cargo test etcd -- --ignored`. What happens when processes and links fail is in `tests/system/netns/etcd.py`.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -227,7 +228,7 @@ async fn new_orchestrator_loads_ten_thousand_rules_from_etcd() {
     rebase().await;
     client.put_rule(put("later", 9001)).await.unwrap();
     let begun = LogPosition::start(rebase().await.log);
-    assert!(matches!(log.newer(begun).await, Ok(Newer::Elsewhere)));
+    assert_matches!(log.newer(begun).await, Ok(Newer::Elsewhere));
 
     let three = etcd.orchestrator("three").await;
     let mut client = rules(&three).await;

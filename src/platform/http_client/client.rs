@@ -136,4 +136,4 @@ fn port(url: &Uri) -> u16 {
 const REDIRECT_STATUSES: [u16; 5] = [301, 302, 303, 307, 308];
 const MAX_REDIRECTS: usize = 5;
 /// How long an unused connection stays open.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);

@@ -1,5 +1,6 @@
 //! The client against servers and a proxy on the loopback. No name is looked up.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -207,11 +208,11 @@ async fn client_timeout_covers_handshake_headers_and_body() {
     let never_accepts = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stalled = PrivateCa::new().dialer(never_accepts.local_addr().unwrap());
     let handshake = HttpClient::new(stalled, options).send(request("https://shop.test/")).await;
-    assert!(matches!(handshake, Err(HttpError::Timeout)), "{handshake:?}");
+    assert_matches!(handshake, Err(HttpError::Timeout));
     let head = client.send(request("http://shop.test/silent")).await;
-    assert!(matches!(head, Err(HttpError::Timeout)), "{head:?}");
+    assert_matches!(head, Err(HttpError::Timeout));
     let body = client.fetch(request("http://shop.test/slow"), 100).await;
-    assert!(matches!(body, Err(HttpError::Timeout)), "{body:?}");
+    assert_matches!(body, Err(HttpError::Timeout));
 }
 
 #[tokio::test]

@@ -177,7 +177,7 @@ mod tests {
         let begun = Instant::now();
         while waiting(local, peer).unwrap() != TcpWaitState::Window(0) {
             let _ = server.write(&[0; 1 << 16]);
-            assert!(begun.elapsed() < Duration::from_secs(60));
+            assert!(begun.elapsed() < Duration::from_mins(1));
         }
     }
 

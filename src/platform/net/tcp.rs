@@ -165,7 +165,7 @@ const UNACKNOWLEDGED: Duration = Duration::from_secs(90);
 const PAUSE_LEASE: Duration = Duration::from_secs(25);
 /// The idle time before the first keep-alive probe. It is shorter than the few minutes after which
 /// firewalls and load balancers forget a connection.
-const PROBE_AFTER: Duration = Duration::from_secs(60);
+const PROBE_AFTER: Duration = Duration::from_mins(1);
 /// The interval between unanswered keep-alive probes.
 const PROBE_EACH: Duration = Duration::from_secs(15);
 /// The number of unanswered keep-alive probes after which a connection is closed, two minutes after

@@ -6,12 +6,13 @@
 
 pub mod service;
 
-#[cfg(any(not(target_os = "linux"), without_linux))]
-mod fallback;
-#[cfg(all(target_os = "linux", not(without_linux)))]
-mod linux;
-
-#[cfg(any(not(target_os = "linux"), without_linux))]
-pub use fallback::*;
-#[cfg(all(target_os = "linux", not(without_linux)))]
-pub use linux::*;
+cfg_select! {
+    all(target_os = "linux", not(without_linux)) => {
+        mod linux;
+        pub use linux::*;
+    }
+    _ => {
+        mod fallback;
+        pub use fallback::*;
+    }
+}

@@ -315,6 +315,8 @@ impl std::error::Error for CertificateError {}
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
     use tradewind_test_support::repository_path;
 
@@ -386,7 +388,7 @@ mod tests {
             CertificateFiles::read(&repository_path("tests/data/certificates/version1.pem"));
         let files = files.unwrap();
         assert_eq!(files.client_key().unwrap().cert.len(), 1);
-        assert!(matches!(files.certified_key(), Err(CertificateError::Version)));
+        assert_matches!(files.certified_key(), Err(CertificateError::Version));
     }
 
     #[test]

@@ -109,7 +109,7 @@ const WAITING: usize = 64;
 /// The maximum number of remembered names.
 const NAMES: usize = 10_000;
 /// How long a name is remembered, and therefore not requested again.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const REMEMBERED: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {

@@ -601,7 +601,7 @@ fn date(seconds: u64) -> String {
 
 /// How often the files are reread while one of them is unusable. An I/O error can go away without
 /// any change to the file.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
 /// The name in the self-signed fallback certificate.
 const FALLBACK: &str = "fallback.tradewind.invalid";
 /// The metric label that the fleet's certificates have in place of a path.

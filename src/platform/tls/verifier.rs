@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn self_signed_certificate_is_trusted_only_when_configured() {
-        let in_2017 = UnixTime::since_unix_epoch(Duration::from_secs(1_500_000_000));
+        let in_2017 = UnixTime::since_unix_epoch(Duration::from_mins(25_000_000));
         let in_2025 = UnixTime::since_unix_epoch(Duration::from_secs(1_750_000_000));
         let in_2031 = UnixTime::since_unix_epoch(Duration::from_secs(1_940_000_000));
         let all = [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::ExplicitNoCa, IsCa::NoCa];

@@ -26,8 +26,7 @@ impl<'a> X509<'a> {
     pub fn dns_names(&self) -> Vec<String> {
         let Ok(Some(extension)) = self.0.subject_alternative_name() else { return Vec::new() };
 
-        let is_valid =
-            |name: &str| DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok();
+        let is_valid = |name: &str| DnsName::try_from(name.trim_prefix("*.")).is_ok();
         let names = extension.value.general_names.iter().filter_map(|name| match name {
             GeneralName::DNSName(name) if is_valid(name) => Some(name.to_ascii_lowercase()),
             _ => None,

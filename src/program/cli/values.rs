@@ -43,7 +43,7 @@ pub(super) fn advertised(text: &str) -> Result<String, String> {
     };
 
     // Normalise an IP address, and leave a host name as it is.
-    let literal = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    let literal = text.strip_circumfix('[', ']').unwrap_or(text);
     let (ip, read) = match (literal.parse::<IpAddr>(), text.parse::<SocketAddr>()) {
         (Ok(ip @ IpAddr::V6(_)), _) => (Some(ip), format!("[{ip}]")),
         (Ok(ip), _) => (Some(ip), ip.to_string()),

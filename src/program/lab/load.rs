@@ -491,7 +491,7 @@ async fn is_quiet(stream: &mut Box<dyn IoStream>) -> bool {
 
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a proxy may take to start. This is enough for an unoptimised build with 100,000 rules.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_mins(1);
 /// How many seconds an operation may be late before it is considered missed. Timer jitter and the
 /// pauses of a busy machine are shorter.
 const MAX_LATENESS_SECONDS: f64 = 0.1;

@@ -36,7 +36,7 @@ const MAX_WINDOW_FACTOR: usize = 2;
 const MAX_STALL: Duration = Duration::from_secs(5);
 /// After this time, a body that no client is reading is abandoned: it may be a stream without an
 /// end.
-const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_secs(60);
+const MAX_TIME_WITHOUT_READERS: Duration = Duration::from_mins(1);
 
 /// Receives the body of a fetch after the head has arrived.
 pub(super) struct BodyReceiver {

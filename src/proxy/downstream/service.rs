@@ -1,7 +1,6 @@
 //! The service that answers the requests of a client's connection and decides when the connection
 //! is idle. Every request gets a response, which is a 500 after a panic.
 
-use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -87,7 +86,7 @@ impl ConnectionService {
         &self,
         parts: request::Parts,
         body: ClientBody,
-    ) -> impl Future<Output = Result<Response<ProxyBody>, Infallible>> + Unpin + use<> {
+    ) -> impl Future<Output = Result<Response<ProxyBody>, !>> + Unpin + use<> {
         self.client.activity.set_has_head();
         self.client.has_sent_request.set(true);
 

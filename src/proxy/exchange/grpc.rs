@@ -184,7 +184,7 @@ mod tests {
             headers.insert(GRPC_TIMEOUT, HeaderValue::from_static(text));
             timeout(&headers)
         };
-        assert_eq!(read("2H"), Some(Duration::from_secs(7_200)));
+        assert_eq!(read("2H"), Some(Duration::from_hours(2)));
         assert_eq!(read("99999999H").map(|long| long.as_secs()), Some(99_999_999 * 3_600));
         assert_eq!(read("150m"), Some(Duration::from_millis(150)));
         assert_eq!(read("0u"), Some(Duration::ZERO));

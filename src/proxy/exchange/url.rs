@@ -200,7 +200,7 @@ pub(crate) fn split_port(authority: &str) -> (&str, Option<u16>) {
 /// The authority without the default port of its scheme (RFC 3986, section 6.2.3).
 fn without_default_port<'a>(authority: &'a str, scheme: &str) -> &'a str {
     let port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
-    authority.strip_suffix(port).unwrap_or(authority)
+    authority.trim_suffix(port)
 }
 
 /// Refuses what h2 accepts although RFC 9113 forbids it: white space around a value (section
@@ -230,7 +230,7 @@ pub(crate) fn parse(text: &str) -> Result<RequestAuthority<'_>, BadRequest> {
         }
         None => {
             let (name, port) = text.split_once(':').unwrap_or((text, ""));
-            let mut host = Cow::Borrowed(name.strip_suffix('.').unwrap_or(name));
+            let mut host = Cow::Borrowed(name.trim_suffix('.'));
             if !is_lower_name(&host) {
                 host.to_mut().make_ascii_lowercase();
                 if !is_lower_name(&host) {

@@ -34,7 +34,7 @@ const FEW_COPIES: usize = 8;
 const COPIES_PER_NODE: usize = 2_048;
 /// The time limit of a mirrored request. It has no client that could disconnect, so nothing else
 /// would stop an endless response.
-const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+const COPY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A copy that has not been sent yet.
 struct RequestCopy {

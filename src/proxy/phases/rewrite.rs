@@ -168,7 +168,7 @@ fn forwarded_prefix(request: &Rewriting<'_>, removed: &str) -> Option<Box<Header
         before = prefixes.collect::<Vec<_>>().join(&b", "[..]);
     }
 
-    let before = before.strip_suffix(b"/").unwrap_or(&before);
+    let before = before.trim_suffix(b"/");
     let value = HeaderValue::from_bytes(&[before, removed.as_bytes()].concat());
     value.ok().map(Box::new)
 }

@@ -98,7 +98,7 @@ const FROZEN_CALLS: u32 = 3;
 /// How long a service must be silent before it is considered frozen rather than slow.
 const FROZEN_AFTER: Duration = Duration::from_secs(5);
 /// The time after which overdue calls are forgotten, unless further ones follow.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
+const FORGOTTEN_AFTER: Duration = Duration::from_mins(2);
 
 #[cfg(test)]
 mod tests {

@@ -237,7 +237,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn drain_deadline_is_randomised_once_per_connection() {
-        let (minute, old) = (Duration::from_secs(60), ConnectionActivity::new());
+        let (minute, old) = (Duration::from_mins(1), ConnectionActivity::new());
         tokio::time::advance(minute * 10).await;
         let since = Instant::now();
         assert_eq!(old.drain_deadline(since, minute, || 0.5), since + minute / 2);

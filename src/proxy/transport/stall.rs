@@ -113,7 +113,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn memory_pressure_closes_longest_stalled_stream_first() {
         let stalls = Arc::<Stalls>::default();
-        configure(stalls.clone(), Duration::from_secs(60));
+        configure(stalls.clone(), Duration::from_mins(1));
         let mut all = Vec::new();
         for (idle, is_shared) in [(300, true), (3_600, false), (3_600, false), (5, false)] {
             all.push(stall(idle, is_shared).await);

@@ -278,7 +278,7 @@ async fn system_query(name: String) -> io::Result<Vec<IpAddr>> {
 /// How long a DNS response is used without a new query.
 const MAX_FRESH_AGE: Duration = Duration::from_secs(10);
 /// How long a DNS response is used while new queries fail.
-const MAX_STALE_AGE: Duration = Duration::from_secs(600);
+const MAX_STALE_AGE: Duration = Duration::from_mins(10);
 /// How long a request waits for a new DNS response if there is an old one.
 const STALE_WAIT: Duration = Duration::from_millis(250);
 /// The period over which the first queries of new names are spread. A starting node waits twice as
@@ -360,7 +360,7 @@ mod tests {
 
             tokio::time::advance(MAX_STALE_AGE).await;
             let waiting = tokio::time::timeout(
-                Duration::from_secs(60),
+                Duration::from_mins(1),
                 resolver.look_up(&name, MAX_FRESH_AGE),
             );
             assert!(waiting.await.is_err(), "too old");
@@ -418,7 +418,7 @@ mod tests {
         let resolver = answering(answers);
         on_one_thread(async {
             resolver.look_up(&to.replica.as_ref().unwrap().name, MAX_FRESH_AGE).await.unwrap();
-            tokio::time::sleep(Duration::from_secs(60)).await;
+            tokio::time::sleep(Duration::from_mins(1)).await;
             resolver.resolve(&to).await.is_ok()
         })
         .await

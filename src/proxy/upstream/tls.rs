@@ -206,6 +206,6 @@ impl std::fmt::Debug for TargetTls {
 }
 
 /// The minimum time between two log messages about the same target.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// The maximum number of targets that are logged per `LOG_INTERVAL`.
 const MAX_LOGGED_NAMES: usize = 64;

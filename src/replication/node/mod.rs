@@ -94,7 +94,7 @@ const TICKS_PER_HOUR: u64 = 3_600_000;
 /// let mut engine = Engine::new(config, StoredState::default(), seed, now);
 ///
 /// let mut attempts = Vec::new();
-/// while now.since(Moment::START) < Duration::from_secs(60) {
+/// while now.since(Moment::START) < Duration::from_mins(1) {
 ///     while let Some(effect) = engine.poll() {
 ///         // An effect that starts work has an input that ends it.
 ///         match effect {

@@ -1,5 +1,7 @@
 //! Claims about orchestrators that follow each other by entries of a log.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use tradewind_model::ids::WriteId;
 use tradewind_model::ledger::Ledger;
@@ -81,7 +83,7 @@ fn replicated_merge_lifts_fence_on_peer_orchestrators() {
     let node = tradewind_model::ids::NodeId::parse("n1").unwrap();
     for commits in [&mut writer, &mut follower] {
         assert!(commits.saw(&node, ahead.ledger().signed()));
-        assert!(matches!(commits.fence(), Some(Fence::Ahead { .. })));
+        assert_matches!(commits.fence(), Some(Fence::Ahead { .. }));
     }
 
     let before = writer.clone();

@@ -50,7 +50,7 @@ fn set(
 #[test]
 fn write_exceeding_overlay_limit_is_rejected_atomically() {
     let mut engine = new_engine();
-    let until = Moment::START + Duration::from_secs(60);
+    let until = Moment::START + Duration::from_mins(1);
     let on = |number: usize| {
         let id = RuleId::parse(&format!("r{number}")).unwrap();
         (id, Some((Bytes::from_static(b"data"), until)))

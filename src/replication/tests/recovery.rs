@@ -1,5 +1,7 @@
 //! Claims about merging what nodes hold into an orchestrator's history.
 
+use std::assert_matches;
+
 use tradewind_model::ledger::delta::Changes;
 use tradewind_model::ledger::record::Body;
 
@@ -131,7 +133,7 @@ fn recovery_with_data_loss_requires_confirmation() {
     for new_fleet in [false, true] {
         let consent = AcceptedLosses { new_fleet, ..consent };
         let refused = lost.recover(vec![offer(&stale)], consent, &key(), NOW).unwrap_err();
-        assert!(matches!(refused, RecoverError::Less { .. }), "{refused}");
+        assert_matches!(refused, RecoverError::Less { .. }, "{refused}");
         assert!(lost.fence().is_some() && lost.ledger().head().revision.0 == 0);
     }
 

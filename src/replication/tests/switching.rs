@@ -3,6 +3,7 @@
 //! Each node runs alone against orchestrators that die, fall silent, hang and return by a schedule.
 //! The last seed that a test prints is that of its failure.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use rand::SeedableRng;
@@ -256,7 +257,7 @@ fn nodes_fail_over_to_another_orchestrator_within_two_seconds() {
         let mut switched = Vec::new();
         for (index, node) in nodes.iter().enumerate() {
             assert_eq!(node.follows(failed - MS), Some(index % 3), "the nearest");
-            assert!(matches!(node.follows(failed + SECOND * 2), Some(1 | 2)), "{health:?}");
+            assert_matches!(node.follows(failed + SECOND * 2), Some(1 | 2), "{health:?}");
             let moves = node.moves_since(failed);
             assert_eq!(moves.len(), usize::from(index % 3 == 0), "{health:?}: {moves:?}");
             switched.extend(moves.first().map(|(at, _)| at.since(failed)));

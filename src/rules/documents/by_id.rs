@@ -126,6 +126,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawEntries<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::documents::document::rules_from_yaml_or_json;
 
@@ -165,8 +167,8 @@ mod tests {
 
     #[test]
     fn streaming_parser_rejects_non_object_or_oversized_input() {
-        assert!(matches!(ids("[1, 2]"), Err(JsonRulesError::NotAnObject)));
-        assert!(matches!(ids("{"), Err(JsonRulesError::Syntax(_))));
+        assert_matches!(ids("[1, 2]"), Err(JsonRulesError::NotAnObject));
+        assert_matches!(ids("{"), Err(JsonRulesError::Syntax(_)));
         let many = (0..=COMMIT_RULES).map(|id| format!("\"{id}\":{{}}")).collect::<Vec<_>>();
         assert!(problems(&format!("{{{}}}", many.join(","))).contains("more than 200000 rules"));
         let lists = "[],".repeat(RULE_VALUES);

@@ -216,6 +216,8 @@ fn element_bytes(field: &FieldDescriptor) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use prost::Message;
     use tradewind_test_support::sized;
 
@@ -245,7 +247,7 @@ mod tests {
     #[test]
     fn malformed_json_is_rejected() {
         for text in ["", "{\n\"a\": }", "{} {}", "[1 2]"] {
-            assert!(matches!(count_json(text), Err(JsonRulesError::Syntax(_))), "{text}");
+            assert_matches!(count_json(text), Err(JsonRulesError::Syntax(_)), "{text}");
         }
     }
 
@@ -253,7 +255,7 @@ mod tests {
     fn deeply_nested_json_is_rejected() {
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert_eq!(count_json(&nested(DOCUMENT_DEPTH)).unwrap(), DOCUMENT_DEPTH);
-        assert!(matches!(count_json(&nested(DOCUMENT_DEPTH + 1)), Err(JsonRulesError::Syntax(_))));
+        assert_matches!(count_json(&nested(DOCUMENT_DEPTH + 1)), Err(JsonRulesError::Syntax(_)));
     }
 
     #[test]

@@ -203,8 +203,8 @@ mod tests {
             begun: 2,
             scope,
             paused: true,
-            stage_time: Duration::from_secs(60),
-            unclear: Unclear::Continue(Duration::from_secs(600)),
+            stage_time: Duration::from_mins(1),
+            unclear: Unclear::Continue(Duration::from_mins(10)),
             began: WallTime(7),
             author: "anna@laptop".to_owned(),
             message: "why".to_owned(),
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn parses_action_for_inconclusive_rollout_stage() {
-        let after = Duration::from_secs(1_800);
+        let after = Duration::from_mins(30);
         let words = [
             ("wait", Some(Unclear::Wait)),
             ("continue=30m", Some(Unclear::Continue(after))),

@@ -22,7 +22,7 @@ pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
         return Err(Problems::whole(ProblemCode::TooLarge, detail));
     }
 
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    let text = text.trim_prefix('\u{feff}');
     if !text.trim_start().starts_with(['{', '[']) {
         return parse_yaml(text);
     }
@@ -78,7 +78,7 @@ fn parse_json(text: &str) -> Result<Tree, Problems> {
     serde_json::from_str(text).map_err(|error| {
         let shown = error.to_string();
         let position = format!(" at line {} column {}", error.line(), error.column());
-        let why = shown.strip_suffix(&position).unwrap_or(&shown);
+        let why = shown.trim_suffix(&position);
         syntax("JSON", error.line() as u64, error.column() as u64, why)
     })
 }
@@ -131,7 +131,7 @@ fn yaml_problems(text: &str, error: &serde_saphyr::Error) -> Problems {
     let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
     let shown = error.without_snippet().to_string();
     let suffix = format!(" at line {}, column {}", line, column);
-    let problems = syntax("YAML", line, column, shown.strip_suffix(&suffix).unwrap_or(&shown));
+    let problems = syntax("YAML", line, column, shown.trim_suffix(&suffix));
 
     match unquoted_wildcard(text, (line, column)) {
         Some(word) => problems.hint(format!("quote the value: \"{word}\"")),

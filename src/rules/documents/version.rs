@@ -220,7 +220,7 @@ mod tests {
             begun: 1,
             scope: Default::default(),
             paused: false,
-            stage_time: Duration::from_secs(60),
+            stage_time: Duration::from_mins(1),
             unclear: Default::default(),
             began: WallTime(7),
             author: String::new(),

@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(timeouts("request: 90s").per_try, none);
         assert_eq!(timeouts("request: 90s").grpc, Duration::from_secs(90));
         assert_eq!(timeouts("perTry: 90s").request, Duration::from_secs(90));
-        assert_eq!(timeouts("perTry: 9s").request, Duration::from_secs(60));
+        assert_eq!(timeouts("perTry: 9s").request, Duration::from_mins(1));
         assert_eq!(timeouts("perTry: 90s").grpc, none, "a call as a whole is its caller's");
         let unlimited = timeouts("connect: 0s, perTry: 0s, request: 0s, idle: 0s, total: 0s");
         let all = Timeouts { connect: none, request: none, idle: none, ..Timeouts::default() };

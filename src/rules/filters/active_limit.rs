@@ -298,7 +298,7 @@ mod tests {
     }
 
     fn limit(key: ClientKey) -> ActiveLimit {
-        let window = std::time::Duration::from_secs(60);
+        let window = std::time::Duration::from_mins(1);
         let rate = ("5/min".to_owned(), RateLimit { count: 5, window, burst: 5 });
         ActiveLimit::new((RuleId::parse("shop").unwrap(), 0), rate, key, (true, false))
     }

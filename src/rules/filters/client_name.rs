@@ -22,7 +22,7 @@ pub fn redact(client: &str) -> String {
 
 /// Whether the name is an IP address or a /64 network, as for clients without a key.
 pub(super) fn is_address(client: &str) -> bool {
-    client.strip_suffix("/64").unwrap_or(client).parse::<IpAddr>().is_ok()
+    client.trim_suffix("/64").parse::<IpAddr>().is_ok()
 }
 
 fn is_digest(client: &str) -> bool {

@@ -29,7 +29,7 @@ pub struct CompressedTag {
 /// Returns the tag for the compressed form of a response. Returns `None` if the target's tag is
 /// weak or malformed, and therefore stays unchanged.
 pub(super) fn compressed(tag: &HeaderValue, coding: Coding) -> Option<HeaderValue> {
-    let opaque = tag.as_bytes().strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+    let opaque = tag.as_bytes().strip_circumfix(b"\"", b"\"")?;
     let parts = [WEAK, b"\"", opaque, CODING_SEPARATOR, coding.name().as_bytes(), b"\""];
     HeaderValue::from_bytes(&parts.concat()).ok()
 }
@@ -78,7 +78,7 @@ pub fn restore(
 
 /// Parses a tag that `compressed` has made. The `W/` is optional, because some clients drop it.
 fn parse(tag: &[u8]) -> Option<CompressedTag> {
-    let unclosed = tag.strip_prefix(WEAK).unwrap_or(tag).strip_suffix(b"\"")?;
+    let unclosed = tag.trim_prefix(WEAK).strip_suffix(b"\"")?;
     Coding::ALL.into_iter().find_map(|coding| {
         let original =
             unclosed.strip_suffix(coding.name().as_bytes())?.strip_suffix(CODING_SEPARATOR)?;

@@ -42,7 +42,7 @@ impl OriginPattern {
         };
         let scheme = read_scheme(scheme)?;
 
-        let authority = authority.strip_suffix('/').unwrap_or(authority);
+        let authority = authority.trim_suffix('/');
         if authority.contains('/') {
             return Err(wrong("a path is not allowed"));
         }

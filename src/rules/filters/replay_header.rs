@@ -111,7 +111,7 @@ fn is_single_name(name: &str) -> bool {
 }
 
 fn unquoted(value: &str) -> &str {
-    value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value)
+    value.strip_circumfix('"', '"').unwrap_or(value)
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl UrlHost {
         }
 
         // Recognise IP addresses.
-        if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        if let Some(inner) = text.strip_circumfix('[', ']') {
             return inner
                 .parse()
                 .map(UrlHost::V6)
@@ -73,7 +73,7 @@ impl UrlHost {
         }
 
         // Anything else must be a DNS name.
-        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        let name = text.trim_suffix('.').to_ascii_lowercase();
         if name.len() > HOST_BYTES {
             let error =
                 InvalidValue::new(format!("a host name must not exceed {HOST_BYTES} bytes"));

@@ -57,7 +57,7 @@ pub(crate) fn in_template(name: &str) -> Option<String> {
     }
 
     let argument = |forms: &[(&str, &str)]| {
-        let found = forms.iter().find_map(|(open, end)| name.strip_prefix(open)?.strip_suffix(end));
+        let found = forms.iter().find_map(|(open, end)| name.strip_circumfix(open, end));
         found.filter(|argument| !argument.is_empty() && !argument.contains([':', '(', ')']))
     };
     if let Some(header) = argument(&HEADER_FORMS) {

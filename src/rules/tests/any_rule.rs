@@ -190,7 +190,7 @@ fn made_valid(mut data: Value, choice: Index) -> Option<Value> {
 
 fn take_away(data: &mut Value, problem: &Problem, choice: Index) {
     let Problem { pointer, detail, .. } = problem;
-    let choices = detail.strip_prefix("only one of ").and_then(|it| it.strip_suffix(" may be set"));
+    let choices = detail.strip_circumfix("only one of ", " may be set");
     if let (Some(choices), Some(Value::Object(entries))) = (choices, data.pointer_mut(pointer)) {
         let choices: Vec<&str> = choices.split(", ").collect();
         // Only rules with targets have most of the fields.

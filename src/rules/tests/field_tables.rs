@@ -94,12 +94,12 @@ fn index(path: &str, page: &str) -> Vec<String> {
 }
 
 fn marked_path(line: &str) -> Option<&str> {
-    line.strip_prefix(BEGIN)?.strip_suffix(" -->")
+    line.strip_circumfix(BEGIN, " -->")
 }
 
 /// The path as the tables show it: the fields of a filter begin with the filter's name.
 fn shortened(path: &str) -> &str {
-    path.strip_prefix("filters[].").unwrap_or(path)
+    path.trim_prefix("filters[].")
 }
 
 fn definition_at(path: &str) -> &'static str {

@@ -34,7 +34,7 @@ pub struct Docker {
 impl Docker {
     /// Creates a client for a daemon. `socket` is a path, or a `unix://` URL as in `DOCKER_HOST`.
     pub fn at(socket: &str) -> Result<Docker, CommandFailure> {
-        let path = socket.strip_prefix("unix://").unwrap_or(socket);
+        let path = socket.trim_prefix("unix://");
         if path.contains("://") {
             let cause =
                 format!("unsupported Docker address {socket:?}: only Unix sockets are supported");

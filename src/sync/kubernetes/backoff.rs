@@ -9,7 +9,7 @@ use crate::api::ApiRequestError;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(16);
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(120);
+const MAX_RETRY_AFTER: Duration = Duration::from_mins(2);
 
 /// The pauses between refused requests. Callers reset it after a successful request.
 pub(super) struct ApiBackoff(Backoff);

@@ -151,4 +151,4 @@ fn without_times(status: &Value) -> Value {
 /// How often the same status may be written to an object within `REPEAT_INTERVAL`. Some repeats are
 /// normal, because another replica may have written the changes in between.
 const MAX_REPEATS: u32 = 4;
-const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_mins(1);

@@ -299,4 +299,4 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// immediately.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(200);
 /// How often `sync` checks whether a missing kind has been installed.
-const MISSING_KIND_INTERVAL: Duration = Duration::from_secs(60);
+const MISSING_KIND_INTERVAL: Duration = Duration::from_mins(1);

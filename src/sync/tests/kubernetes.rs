@@ -1,8 +1,8 @@
 //! Lists, watches and statuses against a small server that answers as the documentation of the API
 //! says: with bookmarks, lost connections and expired versions.
 
+use std::assert_matches;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -66,7 +66,7 @@ pub(super) async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex
                     let Some((status, text)) = next else { return std::future::pending().await };
                     let mut response = Response::new(Full::new(Bytes::from(text)));
                     *response.status_mut() = status;
-                    Ok::<_, Infallible>(response)
+                    Ok::<_, !>(response)
                 }
             };
             let served = hyper::server::conn::http1::Builder::new()
@@ -195,7 +195,7 @@ async fn retries_403_while_api_server_is_starting() {
     let task = tokio::spawn(watch(api, resource, sender, SyncHealth::starting()));
     let change = changes.recv().await.unwrap();
     task.abort();
-    assert!(matches!(change, ObjectChange::Listed(..)), "{change:?}");
+    assert_matches!(change, ObjectChange::Listed(..));
     assert_eq!(script.lock().unwrap().asked[1..4], ["/readyz"; 3]);
 }
 

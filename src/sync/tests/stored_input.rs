@@ -48,7 +48,7 @@ struct SimulatedSync {
 fn source() -> SyncSource {
     let source =
         SourceIdentity { kind: SourceKind::Kubernetes, identity: "a".into(), name: "a".into() };
-    source.with_timeout(Duration::from_secs(60))
+    source.with_timeout(Duration::from_mins(1))
 }
 
 fn object(kind: &str, namespace: &str, name: &str, mut body: Value) -> AnyObject {

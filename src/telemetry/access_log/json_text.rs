@@ -4,6 +4,7 @@
 //! rare strings that need escaping. Durations have exactly three decimals, which serde_json cannot
 //! write.
 
+use std::fmt::NumBuffer;
 use std::time::Duration;
 
 /// Writes UTF-8 text as a JSON string, or `null` for `None`.
@@ -39,19 +40,8 @@ fn plain_string(text: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Writes an integer in decimal.
-pub fn number(mut value: u64, out: &mut Vec<u8>) {
-    let mut digits = [0; "18446744073709551615".len()];
-    let mut first = digits.len();
-    loop {
-        first -= 1;
-        digits[first] = digit(value % 10);
-        value /= 10;
-        if value == 0 {
-            break;
-        }
-    }
-
-    out.extend_from_slice(&digits[first..]);
+pub fn number(value: u64, out: &mut Vec<u8>) {
+    out.extend_from_slice(value.format_into(&mut NumBuffer::new()).as_bytes());
 }
 
 /// Writes a duration in milliseconds, rounded to a microsecond.

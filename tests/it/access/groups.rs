@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::access::identity::{Cluster, rule};
 use crate::harness::{HttpResponse, Process, eventually, http, http_with, respond_rule};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A running node of a group.
 struct Member {

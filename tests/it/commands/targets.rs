@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::commands::clusters::all as all_text;
 use crate::harness::{Fleet, eventually, http, ok, run};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 fn listed(flags: &[&str]) -> Vec<Value> {
     let printed = ok(&[&["targets", "-o", "json"], flags].concat());

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::harness::eventually;
 
 /// Failed requests stay in the stats for ten seconds after their cause has ended.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// One entry of `check -o json`.
 #[derive(Clone, Debug, Deserialize)]

@@ -80,7 +80,7 @@ impl StandaloneNode {
 
     fn send_held_request(&self) -> TcpStream {
         let mut client = TcpStream::connect(self.traffic).unwrap();
-        client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        client.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
         client.write_all(b"GET /held HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
         client
     }
@@ -306,7 +306,7 @@ fn start_takeover(node: &StandaloneNode) -> (Process, UnixListener, UnixStream) 
     let listener = UnixListener::bind(node.socket()).unwrap();
     let newcomer = node.start_with(&[]);
     let (mut stream, _) = listener.accept().unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    stream.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
     let mut greeting = [0; GREETING.len()];
     stream.read_exact(&mut greeting).unwrap();
     stream.write_all(b".").unwrap();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Running, binary, eventually, http, http_with, ok, run};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A fleet with the rule `shop`, whose clients come through a load balancer on loopback.
 struct ShopFleet {

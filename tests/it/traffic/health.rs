@@ -205,4 +205,4 @@ fn startup_waits_briefly_for_first_health_checks() {
     assert!(begun.elapsed() < Duration::from_secs(20), "not for as long as a probe may take");
 }
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);

@@ -1,5 +1,6 @@
 //! Requests through a node, byte by byte: raw sockets at the client and at the origin.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -197,7 +198,7 @@ fn ambiguous_or_unsafe_requests_are_rejected() {
                 transfer-encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n\
                 GET /smuggled HTTP/1.1\r\n\r\n";
     let answer = proxy.raw(both);
-    assert!(matches!(status(&answer), 200 | 400), "RFC 9112 6.3: {answer}");
+    assert_matches!(status(&answer), 200 | 400, "RFC 9112 6.3: {answer}");
     while let Ok((_, head)) = origin.heads.try_recv() {
         assert!(!head.contains("smuggled"), "{head}");
         assert!(field(&head, "content-length").is_none(), "framed anew: {head}");

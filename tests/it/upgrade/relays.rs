@@ -1,6 +1,7 @@
 //! The headers between a node and a relay, both of this build. The relay advertises a pass-through,
 //! which uses the certificates of the two nodes and records the heads of their messages.
 
+use std::assert_matches;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -229,7 +230,7 @@ fn relayed_write_has_expiry_that_relay_confirms() {
     };
     assert!(sent_ms.parse::<u64>().is_ok(), "{expiry}");
     assert!(lifetime_ms.parse::<u64>().is_ok(), "{expiry}");
-    assert!(matches!(part, "head" | "body"), "{expiry}");
+    assert_matches!(part, "head" | "body", "{expiry}");
     assert_eq!(write.response["tradewind-expiry"], "1");
 }
 

@@ -154,7 +154,7 @@ fn low_traffic_nodes_do_not_overload_slightly_faster_target() {
             let per_node = load * (pods as f64 + 0.5) * 2.0 / 0.1 / 100.0;
             let mut sim =
                 Simulation::new(policy, vec![vec![0.5]], (100, pods), per_node, (0.0, 2), seed);
-            sim.traffic = Traffic { timeout: Duration::from_secs(600), ..Traffic::of(PAGES) };
+            sim.traffic = Traffic { timeout: Duration::from_mins(10), ..Traffic::of(PAGES) };
             sim.targets[0].slowness = 1.0 / 1.5;
 
             sim.run(30.0 / per_node);

@@ -234,7 +234,7 @@ fn p99_stays_near_least_connections_during_global_surge() {
                     (mean, workers),
                     seed,
                 );
-                sim.traffic.timeout = Duration::from_secs(60);
+                sim.traffic.timeout = Duration::from_mins(1);
                 sim.run(quiet_seconds);
 
                 sim.per_second = 0.9 * capacity;

@@ -67,7 +67,7 @@ impl Traffic {
             uploads: None,
             streams: false,
             regular: false,
-            timeout: Duration::from_secs(60),
+            timeout: Duration::from_mins(1),
             retries: false,
             client_timeout: None,
         }

@@ -1,5 +1,6 @@
 //! What a plan does in typical cases. The invariants alone would allow one that always stops.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tradewind_model::rule::RetryOn;
@@ -137,7 +138,7 @@ fn retry_plan_reports_why_it_stops() {
             (FailureCause::StaleConnection, PossiblyDelivered),
         ),
         (Setup { targets: &[(0, 1)], ..PLAIN }, closed),
-        (on_503, status(Pushback::Pause(Duration::from_secs(60)))),
+        (on_503, status(Pushback::Pause(Duration::from_mins(1)))),
         (Setup { retries_per_second: 0, ..PLAIN }, closed),
         (Setup { scope: PlanScope::Target, ..PLAIN }, closed),
     ];
@@ -254,5 +255,5 @@ fn waiting_for_target_does_not_reset_retry_limit() {
 
     request.fail(FailureCause::Closed, PossiblyDelivered);
 
-    assert!(matches!(request.step, PlanStep::Stop(StopReason::NoAttemptsLeft, _)));
+    assert_matches!(request.step, PlanStep::Stop(StopReason::NoAttemptsLeft, _));
 }

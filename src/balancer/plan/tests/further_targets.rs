@@ -1,5 +1,6 @@
 //! Which targets a request tries while none receives it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use tradewind_model::rule::RetryOn;
@@ -95,7 +96,7 @@ fn get_is_retried_after_mix_of_closed_and_refused_connections() {
 
         failures.iter().for_each(|(cause, delivery)| request.fail(*cause, *delivery));
 
-        assert!(matches!(request.step, PlanStep::Send(_)), "{failures:?}");
+        assert_matches!(request.step, PlanStep::Send(_), "{failures:?}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! The model of a node that forwards one request. A test says how each send fails.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -19,7 +20,7 @@ use crate::plan::*;
 use crate::{Selector, TargetCell};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A kind of rule and request.
 #[derive(Clone, Copy, Debug)]
@@ -225,7 +226,7 @@ impl Request<'_> {
     /// the first one.
     pub(super) fn end_wait(&mut self) {
         if matches!(self.step, PlanStep::AwaitTarget(_)) {
-            assert!(matches!(self.plan.after_wait(None, &self.node), PlanStep::AwaitTarget(_)));
+            assert_matches!(self.plan.after_wait(None, &self.node), PlanStep::AwaitTarget(_));
             self.node.down.clear();
             self.node.sends_before_wait = self.node.sends.len();
             self.step = self.plan.after_wait(Some(0), &self.node);

@@ -14,7 +14,7 @@ use tradewind_rules::word::Word;
 use super::document::nodes::ShownState;
 
 /// How often a node asks for the outline.
-pub const INTERVAL: Duration = Duration::from_secs(60);
+pub const INTERVAL: Duration = Duration::from_mins(1);
 const CACHED: &str = "tradewind-cached";
 const OUTLINE: &str = "tradewind-outline";
 

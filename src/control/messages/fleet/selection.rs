@@ -272,7 +272,7 @@ impl FleetSelection {
     }
 
     fn order(&self) -> &str {
-        self.sort.strip_prefix('-').unwrap_or(&self.sort)
+        self.sort.trim_prefix('-')
     }
 }
 

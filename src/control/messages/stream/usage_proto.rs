@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn rate_limit_usage_reports_round_trip() {
-        let limit = RateLimit { count: 5, window: Duration::from_secs(60), burst: 10 };
+        let limit = RateLimit { count: 5, window: Duration::from_mins(1), burst: 10 };
         let usage = vec![Usage { bucket: BucketId([3; 16]), limit, passed: 2, tried: 9 }];
         let report = UsageReport { node: samples::node(), started: 7, number: 8, usage };
         let reports = [report];

@@ -2,7 +2,6 @@
 //!
 //! All readers receive the same bytes. The document is only built when there is a reader.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -45,7 +44,7 @@ pub(super) async fn fleet(
 }
 
 pub(super) async fn events(State(site): State<Dashboard>) -> Response {
-    let (sender, receiver) = mpsc::channel::<Result<Bytes, Infallible>>(1);
+    let (sender, receiver) = mpsc::channel::<Result<Bytes, !>>(1);
     background::spawn(async move {
         let mut ticks = interval(EVENT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -243,8 +243,8 @@ fn authority(peer: PeerAddr) -> String {
 }
 
 /// The time after which a peer that required the plain token, or no credentials, is probed again.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
+const RECHECK_INTERVAL: Duration = Duration::from_mins(10);
 /// How long a refusal is reported. A node asks a seed that has refused it at least once a minute.
-const REFUSAL_TTL: Duration = Duration::from_secs(180);
+const REFUSAL_TTL: Duration = Duration::from_mins(3);
 /// The maximum number of remembered peers. At this limit, all peers are forgotten and probed again.
 const MAX_PEERS: usize = 1_024;

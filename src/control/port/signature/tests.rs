@@ -1,5 +1,7 @@
 //! A signature counts at one receiver, for one request, once.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use http::header::{HOST, HeaderMap, HeaderValue};
 use http::{Method, Request, StatusCode};
@@ -31,7 +33,7 @@ fn signed(signer: &Signer, verifier: &SignatureVerifier, body: &'static str) -> 
     let unknown = PeerCredentials::Unknown;
     signer.learn(peer(), &unknown, StatusCode::UNAUTHORIZED, &challenge(verifier));
     let credentials = signer.credentials(peer());
-    assert!(matches!(credentials, PeerCredentials::Signature(_)));
+    assert_matches!(credentials, PeerCredentials::Signature(_));
     let mut request = Request::post(PATH).header(HOST, "10.0.0.2:7500").body(()).unwrap();
     let covered = (&Method::POST, peer(), PATH);
     signer.apply(&credentials, covered, &Bytes::from(body), request.headers_mut());
@@ -105,7 +107,7 @@ fn only_compatible_mode_sends_bearer_token() {
     // The peer now accepts signatures.
     let verifier = SignatureVerifier::new(TOKEN);
     assert!(compatible.learn(peer(), &PeerCredentials::Token, refused, &challenge(&verifier)));
-    assert!(matches!(compatible.credentials(peer()), PeerCredentials::Signature(_)));
+    assert_matches!(compatible.credentials(peer()), PeerCredentials::Signature(_));
 
     for mode in [PeerAuth::Signed, PeerAuth::default()] {
         let strict = signer(mode);

@@ -87,7 +87,7 @@ impl SignatureVerifier {
         let (challenge, nonce) = parse_parameters(parameters)?;
         let nonce = nonce?;
         let signature = single_header(headers, SIGNATURE)?.strip_prefix(LABEL)?;
-        let signature = BASE64.decode(signature.strip_prefix(':')?.strip_suffix(':')?).ok()?;
+        let signature = BASE64.decode(signature.strip_circumfix(':', ':')?).ok()?;
         let digest = single_header(headers, CONTENT_DIGEST)?;
 
         // Refuse a signature that was made for another node.
@@ -142,7 +142,7 @@ pub(crate) fn names_own(authority: &str, own: &[SocketAddr]) -> bool {
 }
 
 /// The time after which a challenge is replaced. The previous challenge stays valid.
-const LIFETIME: Duration = Duration::from_secs(600);
+const LIFETIME: Duration = Duration::from_mins(10);
 /// The number of signatures after which a challenge is replaced early. It is enough for 100
 /// signatures a second throughout `LIFETIME`.
 const NONCES_PER_CHALLENGE: usize = 60_000;

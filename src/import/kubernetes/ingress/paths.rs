@@ -99,7 +99,7 @@ fn plain_conditions(
     let mut path = entry.path.as_str();
     // Drop a trailing `*`, because cloud load balancers write a prefix as `/api/*`.
     if is_specific && !annotations.is_for_nginx {
-        path = path.strip_suffix('*').unwrap_or(path);
+        path = path.trim_suffix('*');
         if path.contains(OPERATORS) {
             let what = "path: the meaning of this pattern depends on the ingress controller";
             draft.note(Note::closing(what, "express the pattern with path.regex"));

@@ -98,7 +98,7 @@ fn trusting(
 /// The names in an expression such as `CN=(billing|shop\.example)$`.
 fn names(pattern: &str) -> Option<Vec<String>> {
     let list = pattern.trim_start_matches('^').trim_end_matches('$').strip_prefix("CN=")?;
-    let grouped = list.strip_prefix('(').and_then(|list| list.strip_suffix(')'));
+    let grouped = list.strip_circumfix('(', ')');
     let names = grouped.map_or(vec![list], |list| list.split('|').collect());
 
     let is_plain = |it: char| it.is_alphanumeric() || " .-_:@/".contains(it);

@@ -48,7 +48,7 @@ impl ExternalAuth {
             Some(ExternalAuth {
                 scheme: scheme.to_owned(),
                 authority: authority.to_ascii_lowercase(),
-                path: format!("/{}", path.strip_prefix('/').unwrap_or(path)),
+                path: format!("/{}", path.trim_prefix('/')),
                 signin: None,
                 response_headers: Vec::new(),
             })

@@ -36,7 +36,7 @@ pub(super) fn aliases(settings: &mut NginxSettings, draft: &mut Draft) -> Vec<St
 
     let mut names = Vec::new();
     for alias in text.split([',', ' ']).filter(|alias| !alias.is_empty()) {
-        let name = alias.strip_prefix("*.").unwrap_or(alias);
+        let name = alias.trim_prefix("*.");
         if name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-') {
             names.push(alias.to_owned());
         } else {

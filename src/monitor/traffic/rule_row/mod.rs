@@ -31,7 +31,7 @@ use crate::refusals::stats::RefusedShare;
 /// twice this limit.
 const MAX_TARGETS: usize = 4_096;
 /// A run of overflowing requests ends after this time without one.
-const MAX_OVERFLOW_GAP: Duration = Duration::from_secs(60);
+const MAX_OVERFLOW_GAP: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RuleRow {

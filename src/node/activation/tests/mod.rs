@@ -1,5 +1,6 @@
 //! Tests of activation: order, rejections, and earlier versions of rejected rules.
 
+use std::assert_matches;
 mod pools;
 mod protection;
 mod relayed;
@@ -66,7 +67,7 @@ fn small_rule_changes_are_activated_inline_and_in_order() {
         rejected = result.rejected.len();
     }
     assert_eq!(rejected, 1);
-    assert!(matches!(activator.rule_state(&id(0)), RuleState::Rejected(_)));
+    assert_matches!(activator.rule_state(&id(0)), RuleState::Rejected(_));
 
     file_rule(&mut set, &id(0), 3, &data);
     let result = activator.activate(&set, one()).expect("the thread is idle");
@@ -194,7 +195,7 @@ fn staged_data(old: Option<&str>, new: &str, nodes: &[&str]) -> Bytes {
         begun: 1,
         scope: Scope { nodes, ..Scope::default() },
         paused: false,
-        stage_time: std::time::Duration::from_secs(60),
+        stage_time: std::time::Duration::from_mins(1),
         unclear: tradewind_model::rule::rollout::Unclear::Wait,
         began: WallTime(1),
         author: String::new(),

@@ -23,7 +23,7 @@ use crate::shared::OrchestratorContext;
 use crate::{Orchestrator, OrchestratorOptions};
 
 /// Long enough for a busy machine.
-const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_mins(1);
 pub(crate) const NAME: &str = "shop.example.com";
 
 /// Orders at this authority, faster than usual.

@@ -28,7 +28,7 @@ use crate::service::status;
 use crate::shared::OrchestratorContext;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_TIMEOUT: Duration = Duration::from_secs(600);
+const MAX_TIMEOUT: Duration = Duration::from_mins(10);
 /// The share of the call's deadline that may be spent waiting, so that the response still arrives
 /// in time.
 const DEADLINE_SHARE: f64 = 0.9;

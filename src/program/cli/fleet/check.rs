@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// A problem is recorded as ended only some time after it was last seen. This period is longer than
 /// that delay, so that no end is missed.
-const WATCHED_PERIOD: Duration = Duration::from_secs(900);
+const WATCHED_PERIOD: Duration = Duration::from_mins(15);
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArguments {

@@ -115,7 +115,7 @@ impl Retries {
 /// How often the state of the rollout is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long failed polls are retried without `--timeout`, measured from the last response.
-const RETRY_PERIOD: Duration = Duration::from_secs(60);
+const RETRY_PERIOD: Duration = Duration::from_mins(1);
 
 #[cfg(test)]
 mod tests {

@@ -387,12 +387,14 @@ const RULES_PER_SUMMARY: usize = 10;
 const NEIGHBOURS: usize = 8;
 const SUMMARIES_PER_LINKS: u64 = 3;
 /// How long to wait for the next node to report a revision.
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(300);
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 /// The message size limit, which is large enough for a whole configuration.
 const MESSAGE_BYTES: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tradewind_client::api::{OrchestratorClient, TokenRequest};
     use tradewind_node::join_token::JoinTokenSource;
     use tradewind_node::joining::admission::{JoinFlags, NodeAdmission, decide};
@@ -435,7 +437,7 @@ mod tests {
             stream.next().await
         };
 
-        assert!(matches!(say(1).await, Ok(Some(FromOrchestrator::Welcome(_)))));
+        assert_matches!(say(1).await, Ok(Some(FromOrchestrator::Welcome(_))));
         let refused = say(2).await.err().map(|error| error.to_string()).unwrap_or_default();
         assert!(refused.contains("name does not match its certificate"), "{refused}");
 

@@ -268,4 +268,4 @@ fn rule(number: usize, update: usize) -> String {
 const WRITERS: usize = 16;
 /// The time that nodes need to notice a change in their streams.
 const SETTLING_TIME: Duration = Duration::from_secs(12);
-const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_mins(2);

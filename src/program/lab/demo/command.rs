@@ -192,4 +192,4 @@ fn status_text(status: &Value) -> String {
 const MIN_REQUESTS: u64 = 200;
 /// The timeout for each step of the start and the check. It is long, so that a busy machine does
 /// not fail the demo.
-const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_mins(2);

@@ -504,7 +504,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let fleet =
             DemoFleet::start(home.path(), DemoAddresses::anywhere().unwrap(), 0).await.unwrap();
-        fleet.reached(0, Duration::from_secs(60)).await.unwrap();
+        fleet.reached(0, Duration::from_mins(1)).await.unwrap();
         for (member, at) in fleet.0.nodes.iter().zip(&fleet.0.addresses.traffic) {
             let mut client = LoadClient::new(at.to_string(), None);
             let answer = client.exchange(&request("GET", "/", "demo.example", "")).await.unwrap();

@@ -1,6 +1,5 @@
 //! A demo target: answers after about two milliseconds, plus a delay that can be set.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -116,7 +115,7 @@ async fn listen_again(at: SocketAddr, is_cut: &mut watch::Receiver<bool>) -> Tcp
 async fn answer(
     target: DemoTarget,
     request: Request<Incoming>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+) -> Result<Response<Full<Bytes>>, !> {
     if request.uri().path() == "/readyz" {
         return Ok(Response::new(Full::new(Bytes::from_static(b"ready\n"))));
     }

@@ -118,5 +118,5 @@ pub fn strong_validator(response: &HeaderMap) -> Option<&http::HeaderValue> {
 
 /// Strips `W/` from an entity tag, for the weak comparison.
 fn opaque(tag: &[u8]) -> &[u8] {
-    tag.strip_prefix(b"W/").unwrap_or(tag)
+    tag.trim_prefix(b"W/")
 }

@@ -105,7 +105,7 @@ impl Directives {
         };
 
         let value = rest.strip_prefix(b"=").unwrap_or_default();
-        let unquoted = value.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\""));
+        let unquoted = value.strip_circumfix(b"\"", b"\"");
         // A malformed time makes the response stale (RFC 9111, section 4.2.1).
         let stated = seconds(unquoted.unwrap_or(value)).unwrap_or_default();
         *time = Some(time.map_or(stated, |earlier| earlier.min(stated)));

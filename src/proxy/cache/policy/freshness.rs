@@ -18,7 +18,7 @@ use super::fields::{date, members, seconds};
 const DEFAULT_STALE_IF_ERROR: Duration = Duration::from_hours(1);
 /// The longest time for which a response is used without revalidation, at a node that may be
 /// missing purges.
-const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_secs(60);
+const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_mins(1);
 
 /// When a response was requested and received.
 #[derive(Clone, Copy, Debug)]

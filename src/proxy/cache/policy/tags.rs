@@ -76,7 +76,7 @@ pub(crate) fn listed(fields: &HeaderMap) -> impl Iterator<Item = String> {
 pub(crate) fn words(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
     let lines = fields.get_all(name).into_iter();
     lines.flat_map(|line| line.as_bytes().split(u8::is_ascii_whitespace)).flat_map(|word| {
-        let word = word.strip_suffix(b",").unwrap_or(word);
+        let word = word.trim_suffix(b",");
         word.split(|byte| *byte == b',')
             .chain(word.contains(&b',').then_some(word))
             .filter_map(text)

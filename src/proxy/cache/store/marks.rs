@@ -14,7 +14,7 @@ use crate::cache::policy::credentials::{Audience, Credentials};
 use crate::cache::policy::unstored::Unstored;
 
 /// How long requests for a key stop sharing fetches after an unstorable response.
-const MARK_LIFETIME: Duration = Duration::from_secs(120);
+const MARK_LIFETIME: Duration = Duration::from_mins(2);
 /// The least time between two records of the same reason, so that most requests for a busy key do
 /// not write to the table.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);

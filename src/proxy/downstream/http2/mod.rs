@@ -283,6 +283,6 @@ const SEND_BUFFER_BYTES: usize = 64 << 10;
 const SMALL_FRAMES_BUDGET: usize = 16 << 20;
 /// How long a connection from another node may be idle. Reconnecting costs that node several round
 /// trips.
-const NODE_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const NODE_IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a client without streams may take to close the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

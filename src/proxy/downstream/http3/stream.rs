@@ -1,6 +1,5 @@
 //! One request over HTTP/3: its head, interim responses, and the response.
 
-use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -191,7 +190,7 @@ async fn take_body(
 /// Waits for the final response, and sends interim responses meanwhile. Returns `None` if the
 /// client has stopped waiting.
 async fn wait_for_response(
-    answer: impl Future<Output = Result<Response<ProxyBody>, Infallible>>,
+    answer: impl Future<Output = Result<Response<ProxyBody>, !>>,
     interim: &Interim,
     to: &mut ResponseStream,
     mut stopped: Pin<&mut impl Future<Output = ()>>,

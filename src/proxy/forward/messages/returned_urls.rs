@@ -216,7 +216,7 @@ impl<'r> Mapping<'r> {
     fn refresh(&self, value: &str) -> Option<String> {
         let rest = value.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
         let rest = rest.trim_ascii_start();
-        let mut rest = rest.strip_prefix([';', ',']).unwrap_or(rest).trim_ascii_start();
+        let mut rest = rest.trim_prefix([';', ',']).trim_ascii_start();
         if let Some((name, url)) = rest.split_once('=')
             && name.trim_ascii_end().eq_ignore_ascii_case("url")
         {
@@ -378,7 +378,7 @@ impl<'r> Mapping<'r> {
 
     /// Whether the domain of a cookie is the Host that the target saw.
     fn is_rewritten(&self, domain: &str) -> bool {
-        let domain = domain.strip_prefix('.').unwrap_or(domain);
+        let domain = domain.trim_prefix('.');
         self.rewritten.is_some_and(|host| url::split_port(host).0.eq_ignore_ascii_case(domain))
     }
 }

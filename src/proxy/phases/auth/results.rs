@@ -93,7 +93,7 @@ impl Hasher for HasherAdapter<'_> {
 mod tests {
     use super::*;
 
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
 
     fn key(value: &impl Hash) -> AuthCacheKey {
         let mut digest = KeyDigest::new(&[7; 32]);

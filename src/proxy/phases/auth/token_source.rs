@@ -62,7 +62,7 @@ fn in_header<'v>(name: &HeaderName, value: &'v HeaderValue) -> Option<&'v [u8]> 
 
 /// Strips the optional double quotes around a cookie's value (RFC 6265, section 4.1.1).
 fn unquoted(value: &[u8]) -> &[u8] {
-    value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(value)
+    value.strip_circumfix(b"\"", b"\"").unwrap_or(value)
 }
 
 #[cfg(test)]

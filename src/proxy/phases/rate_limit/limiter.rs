@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn full_rate_limit_report_keeps_heaviest_clients() {
         let (limiter, now) = (RateLimiter::default(), Moment::START);
-        let limit = RateLimit { count: 10, window: Duration::from_secs(60), burst: 10 };
+        let limit = RateLimit { count: 10, window: Duration::from_mins(1), burst: 10 };
         let id = |number: u128| BucketId(number.to_le_bytes());
         for number in 0..2_000 {
             let mut shard = limiter.buckets.shard(id(number));
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn deferred_usage_is_reported_with_later_requests() {
         let (limiter, now) = (RateLimiter::default(), Moment::START);
-        let limit = RateLimit { count: 6_000, window: Duration::from_secs(60), burst: 6_000 };
+        let limit = RateLimit { count: 6_000, window: Duration::from_mins(1), burst: 6_000 };
         let id = BucketId([1; 16]);
 
         let reported = [(); 10].map(|()| {
@@ -341,7 +341,7 @@ mod tests {
     #[ignore = "slow"]
     fn rate_limiter_keeps_busy_client_when_flooded_with_others() {
         let (limiter, now) = (RateLimiter::default(), Moment::START);
-        let limit = RateLimit { count: 10, window: Duration::from_secs(60), burst: 10 };
+        let limit = RateLimit { count: 10, window: Duration::from_mins(1), burst: 10 };
         let usage = |number: u32, passed: u32| {
             let bucket =
                 BucketId(*blake3::hash(&number.to_le_bytes()).as_bytes().first_chunk().unwrap());

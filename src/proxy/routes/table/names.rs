@@ -155,4 +155,4 @@ impl RoutesState {
 
 /// For how long the measurements of a replica are kept after its name has lost it. Some resolvers
 /// return a changing subset of the addresses, so the replica may come back.
-const DEPARTED_RETENTION: Duration = Duration::from_secs(180);
+const DEPARTED_RETENTION: Duration = Duration::from_mins(3);

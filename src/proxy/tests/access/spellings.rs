@@ -74,7 +74,7 @@ fn tomcat(path: &str) -> String {
 }
 
 fn express(path: &str) -> String {
-    path.strip_suffix('/').unwrap_or(path).to_lowercase()
+    path.trim_suffix('/').to_lowercase()
 }
 
 fn random_path(rng: &mut ChaCha8Rng) -> Value {

@@ -135,7 +135,7 @@ fn ejection_threshold_is_configurable_per_rule() {
     let (first, second) = (Origin::start(broken), Origin::start(named));
     let mut rule = balanced(&[first.address, second.address], Balance::First);
     rule.health.outlier.consecutive = 4;
-    rule.health.outlier.eject_for = std::time::Duration::from_secs(60);
+    rule.health.outlier.eject_for = std::time::Duration::from_mins(1);
     let proxy = TestProxy::start(rule);
     let answers = [1, 2, 3, 4, 5]
         .map(|client| status(&proxy.raw_from(client, "GET / HTTP/1.0\r\nhost: a\r\n\r\n")));

@@ -68,7 +68,7 @@ fn new_request_does_not_join_stalled_fetch() {
 
 #[test]
 fn recent_failure_serves_stale_entry_without_fetching() {
-    let bounds = Bounds { stale_after_failure: Duration::from_secs(60), ..Bounds::default() };
+    let bounds = Bounds { stale_after_failure: Duration::from_mins(1), ..Bounds::default() };
     let proxy = CachingProxy::set_up(&json!({}), Setup { bounds, ..Setup::default() });
     proxy.miss("GET /", "", STALE, "old");
     let client = proxy.send("GET /", "");

@@ -452,7 +452,7 @@ fn prefers_valid_certificate_with_latest_expiry() {
     assert_eq!(chosen(Some("c.test")), "alone", "there is no other one");
     assert_eq!([chosen(None), chosen(Some("d.test"))], ["long", "long"]);
 
-    let now = UNIX_EPOCH + Duration::from_secs(1_800_000_000);
+    let now = UNIX_EPOCH + Duration::from_hours(500000);
     let warnings = certificates.warnings(now).join("\n");
     let at = |file: &str| directory.path().join(file).display().to_string();
     let [long, wildcard] = ["long", "wildcard"].map(at);

@@ -2,6 +2,7 @@
 //!
 //! Two proxies: `fra` has the clients, `sin` is the relay and connects to the target.
 
+use std::assert_matches;
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -98,7 +99,7 @@ pub(crate) fn credentials(region: &str) -> ClusterCredentials {
         issuers: Vec::new(),
     };
     let authority = ClusterCa::open(home.path(), voucher).unwrap();
-    authority.credentials(&identity, &[], Duration::from_secs(600)).unwrap()
+    authority.credentials(&identity, &[], Duration::from_mins(10)).unwrap()
 }
 
 /// The rule `one` with these targets, which only `sin` reaches.
@@ -275,7 +276,7 @@ fn relayed_tunnel_closes_when_either_node_is_revoked() {
         assert!(read_until(&mut client, "BEFORE").is_some());
         revoked.store(true, Relaxed);
         let end = client.read(&mut [0]).map_err(|error| error.kind());
-        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
+        assert_matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset));
         drop(client);
         until_all_has_ended(&relay, &proxy);
     }

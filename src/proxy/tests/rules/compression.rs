@@ -78,7 +78,7 @@ fn compressed_page_round_trips_in_every_encoding() {
 fn slow(_: &str, stream: &mut TcpStream) -> bool {
     let head = "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ntransfer-encoding: chunked\r\n\r\n";
     let _ = stream.write_all(format!("{head}7\r\nfirst \n\r\n").as_bytes());
-    std::thread::sleep(Duration::from_secs(60));
+    std::thread::sleep(Duration::from_mins(1));
     false
 }
 

@@ -1,5 +1,6 @@
 //! The `ready` rule as health checkers see it, and the end of kept connections during a drain.
 
+use std::assert_matches;
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -335,7 +336,7 @@ fn drain_sends_http3_goaway_and_finishes_open_stream() {
                     Err(error) => break error,
                 }
             };
-            assert!(matches!(error, h3::error::StreamError::RemoteClosing { .. }), "{error}");
+            assert_matches!(error, h3::error::StreamError::RemoteClosing { .. }, "{error}");
             end_stream(&origin);
         };
 

@@ -2,12 +2,11 @@
 //! test chooses.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::{assert_matches, io};
 
 use bytes::Bytes;
 use http_body::Frame;
@@ -21,8 +20,8 @@ use crate::transport::exchange_error::ExchangeError;
 use crate::upstream::http1::connection::{Http1Connection, TargetStream};
 use crate::upstream::http1::request::BodyFraming;
 
-type Connection = Http1Connection<BoxBody<Bytes, Infallible>>;
-type BodySender = mpsc::Sender<Result<Frame<Bytes>, Infallible>>;
+type Connection = Http1Connection<BoxBody<Bytes, !>>;
+type BodySender = mpsc::Sender<Result<Frame<Bytes>, !>>;
 
 /// What a made-up stream does.
 #[derive(Default)]
@@ -134,7 +133,7 @@ async fn early_response_is_read_after_write_error() {
     assert!(poll_status(&mut connection).await.is_none(), "it may have said why");
     stream.0.borrow_mut().quiet = false;
     stream.0.borrow_mut().incoming = b"HTTP/1.1 413 Too Much\r\ncontent-length: 0\r\n\r\n".into();
-    assert!(matches!(poll_status(&mut connection).await, Some(Ok(413))));
+    assert_matches!(poll_status(&mut connection).await, Some(Ok(413)));
 }
 
 #[tokio::test]
@@ -142,7 +141,7 @@ async fn write_error_without_response_fails_request() {
     let (mut connection, stream, sender) = uploading().await;
     stream.0.borrow_mut().cut = true;
     send(&sender, "hello").await;
-    assert!(matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended))));
+    assert_matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended)));
     assert!(connection.take_unsent().is_none(), "something was sent");
 }
 
@@ -152,6 +151,6 @@ async fn stale_connection_fails_immediately_with_body_unsent() {
     let stream = MockStream::default();
     (stream.0.borrow_mut().cut, stream.0.borrow_mut().quiet) = (true, true);
     let (mut connection, _sender) = upload(&stream);
-    assert!(matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended))));
+    assert_matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended)));
     assert!(connection.take_unsent().is_some(), "the body is as it was");
 }

@@ -105,7 +105,7 @@ fn hostname_is_refreshed_while_it_has_connections() {
         let _held = old.accept().await.unwrap();
 
         leads_to(&[]);
-        pass(Duration::from_secs(300)).await;
+        pass(Duration::from_mins(5)).await;
         assert_eq!(*name.replicas(), [old_ip], "a failed query changes nothing");
         leads_to(&[old_ip, new_ip]);
         pass(Duration::from_secs(6)).await;
@@ -115,7 +115,7 @@ fn hostname_is_refreshed_while_it_has_connections() {
         // The query that was scheduled already.
         pass(Duration::from_secs(6)).await;
         leads_to(&[new_ip]);
-        pass(Duration::from_secs(60)).await;
+        pass(Duration::from_mins(1)).await;
         assert_eq!(*name.replicas(), [old_ip, new_ip], "nobody has asked");
     });
 }

@@ -1,5 +1,6 @@
 //! Targets that violate the protocol do no harm to others (THREATS T4, T5).
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -93,7 +94,7 @@ fn unsolicited_response_is_never_used_for_next_request() {
     for _ in 0..5 {
         let answer = proxy.get();
         assert!(!answer.contains("forged"), "{answer}");
-        assert!(matches!(status(&answer), 200 | 502), "{answer}");
+        assert_matches!(status(&answer), 200 | 502, "{answer}");
     }
 }
 

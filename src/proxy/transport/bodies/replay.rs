@@ -131,13 +131,12 @@ const PIECE_MIN: usize = 1 << 10;
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use http_body_util::Full;
 
     use super::*;
 
-    type Sent = Option<Result<Frame<Bytes>, Infallible>>;
+    type Sent = Option<Result<Frame<Bytes>, !>>;
 
     fn data(bytes: Vec<u8>) -> Sent {
         Some(Ok(Frame::data(Bytes::from(bytes))))
@@ -160,10 +159,10 @@ mod tests {
         let mut first = Replay::of(&Full::new(Bytes::from_static(b"abcd")));
         let trailers = HeaderMap::from_iter([(http::header::ETAG, "x".parse().unwrap())]);
         assert!(first.keep(&data(b"ab".to_vec())) && first.keep(&data(b"cd".to_vec())));
-        assert!(first.keep::<Infallible>(&Some(Ok(Frame::trailers(trailers.clone())))));
+        assert!(first.keep::<!>(&Some(Ok(Frame::trailers(trailers.clone())))));
         assert_eq!(first.measured(), Some(4));
         let mut second = Replay::of(&Full::new(Bytes::from_static(b"abcd")));
-        assert!(second.keep(&first.next().map(Ok::<_, Infallible>)));
+        assert!(second.keep(&first.next().map(Ok::<_, !>)));
         assert!(!second.is_complete());
         second.append(first);
         assert!(second.is_complete() && second.measured() == Some(4));

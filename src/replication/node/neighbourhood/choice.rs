@@ -16,7 +16,7 @@ use super::{ActiveNeighbour, NeighbourCandidate, Neighbourhood};
 /// Round trips that differ by less than this are treated as equal.
 const RTT_MARGIN: Duration = Duration::from_micros(200);
 /// The round trip that is assumed for an unmeasured neighbour. It is longer than any real one.
-const UNKNOWN_RTT: Duration = Duration::from_secs(60);
+const UNKNOWN_RTT: Duration = Duration::from_mins(1);
 
 impl Neighbourhood {
     /// Makes the closest peers the near neighbours. An existing near neighbour is only replaced for

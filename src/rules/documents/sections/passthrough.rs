@@ -164,7 +164,7 @@ mod tests {
             json!({ "rateLimit": { "rate": "5/s" }, "when": [{ "hostRegex": "db.*" }] }),
             json!({ "targetTls": { "insecureSkipVerify": true } }),
         ];
-        assert_eq!(read(&fields, &filters), Ok(Duration::from_secs(120)));
+        assert_eq!(read(&fields, &filters), Ok(Duration::from_mins(2)));
     }
 
     #[test]

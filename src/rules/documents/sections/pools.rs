@@ -94,6 +94,8 @@ pub(super) fn home(data: &mut Section<'_>, findings: &mut Findings) -> Option<Ho
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tradewind_model::rule::Action;
 
     use crate::documents::document::{decode_rule_data, rules_from_yaml_or_json};
@@ -131,7 +133,7 @@ mod tests {
     fn empty_pool_round_trips() {
         let text = "{ id: a, data: { pool: { name: a }, targets: [] } }";
         let parsed = rules_from_yaml_or_json(text).unwrap().remove(0);
-        assert!(matches!(&parsed.rule.action, Action::Pool(pool) if pool.targets.is_empty()));
+        assert_matches!(&parsed.rule.action, Action::Pool(pool) if pool.targets.is_empty());
         assert_eq!(decode_rule_data(&parsed.data).unwrap(), parsed.rule);
     }
 

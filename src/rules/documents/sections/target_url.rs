@@ -45,7 +45,7 @@ pub(in crate::documents) fn target_address(text: &str) -> Result<TargetAddress, 
     };
 
     // As in any URL, a single trailing slash is equivalent to an empty path.
-    let authority = rest.strip_suffix('/').unwrap_or(rest);
+    let authority = rest.trim_suffix('/');
     for (mark, why) in [
         ('@', "a target URL must not include a user name or password"),
         ('?', "a target URL must not include a query"),

@@ -154,7 +154,7 @@ fn duration(text: &str) -> Result<Duration, InvalidValue> {
 /// Reads the name of a query parameter, or a prefix followed by `*`.
 fn parameter_name(text: &str) -> Result<String, InvalidValue> {
     let name = text::query_part(text)?;
-    if name.is_empty() || name.strip_suffix('*').unwrap_or(&name).contains(['*', '=']) {
+    if name.is_empty() || name.trim_suffix('*').contains(['*', '=']) {
         let error =
             InvalidValue::new(format!("{} is not a valid query parameter name", quoted(text)));
         return Err(error.hint("use a name such as fbclid, or a prefix such as \"utm_*\""));

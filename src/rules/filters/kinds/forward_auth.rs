@@ -141,4 +141,4 @@ fn remembered(text: &str) -> Result<Duration, InvalidValue> {
     Ok(time)
 }
 
-const MAX_REMEMBER_TIME: Duration = Duration::from_secs(300);
+const MAX_REMEMBER_TIME: Duration = Duration::from_mins(5);

@@ -28,7 +28,7 @@ fn read(
     let name = settings.read("header", response_header, findings);
     let name = name.as_deref().unwrap_or(DEFAULT_HEADER);
     // With `fly-replay`, the request headers get the names that Fly.io uses.
-    let prefix = name.strip_suffix("-replay").unwrap_or(name);
+    let prefix = name.trim_suffix("-replay");
     let headers = ReplayHeaders {
         response: name.parse().ok()?,
         source: format!("{name}-src").parse().ok()?,

@@ -128,7 +128,7 @@ impl Edit {
                 let shown = self.patch.at(part)?.inline();
 
                 // The braces are dropped, because the entries are added to an existing mapping.
-                let entries = shown.strip_prefix("{ ").and_then(|rest| rest.strip_suffix(" }"));
+                let entries = shown.strip_circumfix("{ ", " }");
                 let shown = match entries {
                     Some(entries) if self.placement != MergeMode::Replace => entries,
                     _ => &shown,

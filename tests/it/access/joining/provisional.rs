@@ -1,5 +1,6 @@
 //! While no orchestrator runs, a node of a group joins provisionally at a seed.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::AtomicBool;
@@ -306,7 +307,7 @@ fn seed_rejects_token_of_revoked_group() {
     eventually(WAIT, "it is back", || of_group.status());
     for path in SEED_PATHS {
         assert_eq!(get(seed.peer, &token, path).0, 403, "{path}");
-        assert!(matches!(get(of_group.peer, &token, path).0, 403 | 503), "{path}");
+        assert_matches!(get(of_group.peer, &token, path).0, 403 | 503, "{path}");
     }
 }
 

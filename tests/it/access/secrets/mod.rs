@@ -17,7 +17,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use crate::harness::eventually;
 use planted::{CLIENT_SECRETS, HASHES, INVALID_KEY, MISPLACED_HASH, Planted, header_values};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The name of each role, the arguments of its token, and whether it may write the planted rules.
 const ROLES: [(&str, &str, bool); 5] = [

@@ -1,8 +1,8 @@
 //! The settings of servers: their environment variables, and what `--check` refuses.
 
-use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
+use std::{assert_matches, fs};
 
 use crate::harness::{DEADLINE, Fleet, Process, binary, free_ports, ok};
 
@@ -92,7 +92,7 @@ fn check_refuses_what_a_start_refuses() {
 
         let said = String::from_utf8(checked.stderr).unwrap();
         assert!(!checked.status.success() && said.contains(cause), "{role} {flags}: {said}");
-        assert!(matches!(started.ended(DEADLINE), Some(1..)), "{role} {flags}");
+        assert_matches!(started.ended(DEADLINE), Some(1..), "{role} {flags}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Claims about the stream's messages.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -185,7 +186,7 @@ fn beacon_can_arrive_between_parts_of_delta() {
     let beacon = follow_responses(&FromOrchestrator::Beacon(samples::beacon()));
     let mut reader = OrchestratorReader::default();
     assert_eq!(reader.push(&parts[0]), Ok(None));
-    assert!(matches!(reader.push(&beacon[0]), Ok(Some(FromOrchestrator::Beacon(_)))));
+    assert_matches!(reader.push(&beacon[0]), Ok(Some(FromOrchestrator::Beacon(_))));
     let rest: Vec<_> = parts[1..].iter().filter_map(|part| reader.push(part).unwrap()).collect();
     assert_eq!(rest, [FromOrchestrator::Delta(large())]);
 }

@@ -190,7 +190,7 @@ fn entries(lists: &[String]) -> Vec<&str> {
 /// Completes a target of `--to` to a URL. The scheme defaults to `http`, and the host to
 /// `127.0.0.1`.
 fn target_url(target: &str) -> String {
-    let port = target.strip_prefix(':').unwrap_or(target);
+    let port = target.trim_prefix(':');
     if port.bytes().all(|byte| byte.is_ascii_digit()) {
         format!("http://127.0.0.1:{port}")
     } else if target.contains("://") {

@@ -4,7 +4,6 @@
 //! name that was ever revoked gets no token.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -52,11 +51,7 @@ impl TokenReconciler {
     }
 
     /// Updates the Secrets periodically, and logs each failure once.
-    pub(crate) async fn run(
-        &self,
-        settings: &[TokenSecret],
-        orchestrator: &Orchestrator,
-    ) -> Infallible {
+    pub(crate) async fn run(&self, settings: &[TokenSecret], orchestrator: &Orchestrator) -> ! {
         let mut logged = vec![String::new(); settings.len()];
         loop {
             for (setting, logged) in settings.iter().zip(&mut logged) {

@@ -2,7 +2,6 @@
 //!
 //! Like most applications, a pod finishes a request that the proxy has cancelled.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,7 +45,7 @@ struct Pod {
     workers: Semaphore,
 }
 
-type Page = StreamBody<ReceiverStream<Result<Frame<Bytes>, Infallible>>>;
+type Page = StreamBody<ReceiverStream<Result<Frame<Bytes>, !>>>;
 
 /// Starts the pods, which end with this process.
 pub(super) async fn start(

@@ -5,7 +5,6 @@
 //! The kernel accepts connections immediately on both. Requests wait for a server in order of
 //! arrival.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -140,10 +139,7 @@ async fn listen(listener: TcpListener, state: Arc<State>, one_way: Duration) {
     }
 }
 
-async fn answer(
-    state: Arc<State>,
-    request: Request<Incoming>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(state: Arc<State>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, !> {
     // Record the arrival, unless the request is a health check.
     let probed = request.uri().path() == "/health";
     if !probed {

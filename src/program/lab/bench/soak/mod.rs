@@ -215,7 +215,7 @@ fn rules(steady: SocketAddr, restarting: SocketAddr) -> String {
 /// The text that marks a panic in the node's log.
 const PANIC: &str = "panicked at";
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+const PROGRESS_INTERVAL: Duration = Duration::from_mins(1);
 /// The time in which the node releases the resources of clients that have disconnected.
 const SETTLING_TIME: Duration = Duration::from_secs(25);
 

@@ -16,7 +16,7 @@ use crate::phases::auth::results::{AuthCache, AuthCacheKey, KeyDigest};
 /// How long a correct password is remembered after its last use, so that active users never wait
 /// for hashing again. A changed password takes effect at once, because its hash is part of the
 /// cache key.
-const RIGHT_LIFETIME: Duration = Duration::from_secs(60);
+const RIGHT_LIFETIME: Duration = Duration::from_mins(1);
 /// How long a wrong password is refused without a new check.
 const WRONG_LIFETIME: Duration = Duration::from_secs(5);
 

@@ -1,6 +1,6 @@
 //! Exchanges over one connection, and when it can be reused.
 
-use std::convert::Infallible;
+use std::assert_matches;
 
 use http_body_util::combinators::BoxBody;
 use http_body_util::{Empty, Full, StreamBody};
@@ -12,8 +12,8 @@ use super::*;
 
 impl TargetStream for DuplexStream {}
 
-type TestConnection = Http1Connection<BoxBody<Bytes, Infallible>>;
-type BodySender = mpsc::Sender<Result<Frame<Bytes>, Infallible>>;
+type TestConnection = Http1Connection<BoxBody<Bytes, !>>;
+type BodySender = mpsc::Sender<Result<Frame<Bytes>, !>>;
 
 fn connected(room: usize) -> (TestConnection, DuplexStream) {
     let (near, far) = tokio::io::duplex(room);
@@ -21,7 +21,7 @@ fn connected(room: usize) -> (TestConnection, DuplexStream) {
 }
 
 /// A body that is given frame by frame.
-fn channel_body() -> (BodySender, BoxBody<Bytes, Infallible>) {
+fn channel_body() -> (BodySender, BoxBody<Bytes, !>) {
     let (sender, frames) = mpsc::channel(4);
     (sender, BoxBody::new(StreamBody::new(ReceiverStream::new(frames))))
 }
@@ -106,7 +106,7 @@ async fn rejects_oversized_response_head() {
     far.write_all("TTP/1.1 200 OK\r\n".as_bytes()).await.unwrap();
     far.write_all("x: 1\r\n".repeat(RESPONSE_HEAD_BYTES / 6 + 1).as_bytes()).await.unwrap();
     let endless = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
-    assert!(matches!(endless, Err(ExchangeError::HeadTooLarge)), "{endless:?}");
+    assert_matches!(endless, Err(ExchangeError::HeadTooLarge));
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ async fn request_body_is_returned_only_if_unsent() {
     let (sender, source) = channel_body();
     post(&mut connection, source);
     let failed = poll_fn(|cx| connection.poll_head(cx, &drop)).await;
-    assert!(matches!(failed, Err(ExchangeError::Ended)), "{failed:?}");
+    assert_matches!(failed, Err(ExchangeError::Ended));
     assert!(connection.take_unsent().is_some(), "nothing was sent");
     drop(sender);
 

@@ -174,7 +174,7 @@ async fn keepalive_pings_stay_within_grpc_server_limit() {
 
         let pings = pings.borrow();
         assert!(pings.len() > 3, "a dead target would be found");
-        assert!(pings.windows(2).all(|two| two[1] - two[0] > Duration::from_secs(300)));
+        assert!(pings.windows(2).all(|two| two[1] - two[0] > Duration::from_mins(5)));
         target.abort();
     };
     local.run_until(silent).await;
@@ -297,7 +297,7 @@ async fn downloads_complete_after_cancelled_and_rejected_requests() {
             assert_eq!(length, LENGTH);
         }
     };
-    let downloads = tokio::time::timeout(Duration::from_secs(60), downloads);
+    let downloads = tokio::time::timeout(Duration::from_mins(1), downloads);
     tokio::task::LocalSet::new().run_until(downloads).await.expect("no download stalls");
 }
 

@@ -65,7 +65,7 @@ async fn occupies(is_distant: bool, piece_bytes: usize, pause: Duration) -> bool
     let (to, dialer) = named(Scheme::H2c, 1, &[]);
     let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
     let mut lease = ask(pool.lease_shared(connection.clone(), &to), piece_bytes).await;
-    assert!(timeout(Duration::from_secs(60), read(&mut lease)).await.is_err());
+    assert!(timeout(Duration::from_mins(1), read(&mut lease)).await.is_err());
     sleep(pause).await;
 
     let occupants = connection.bulk.occupants();
@@ -124,7 +124,7 @@ async fn downloads_get_dedicated_connections_up_to_limit() {
         assert_eq!(occupants(), [0]);
     };
     LocalSet::new()
-        .run_until(timeout(Duration::from_secs(60), test))
+        .run_until(timeout(Duration::from_mins(1), test))
         .await
         .expect("spares are opened");
 }
