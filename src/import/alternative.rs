@@ -117,7 +117,7 @@ pub(super) fn negations(alternative: &Alternative) -> impl Iterator<Item = &Alte
 }
 
 /// The rank that decides between rules with the same host and path, like
-/// `routing::matching::matcher::Rank`. The higher rank wins.
+/// `matching::matcher::Rank`. The higher rank wins.
 ///
 /// The second element is the number of further conditions, including each entry of `not`.
 pub(super) fn condition_rank(alternative: &Alternative) -> ((bool, bool, usize, usize), usize) {

@@ -1,6 +1,6 @@
 //! The rule language: its documents, their validation, and the filters that rules can use.
 //!
-//! Begin with [`wire::document`], which reads YAML and JSON into validated rules with the help of
+//! Begin with [`documents::document`], which reads YAML and JSON into validated rules with the help of
 //! [`filters`] and [`syntax`]. The crate serves no traffic.
 //!
 //! This crate is internal and may change in any release.

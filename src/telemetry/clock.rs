@@ -1,6 +1,6 @@
 //! The source of `Moment`s and `WallTime`s.
 //!
-//! `model`, `engine` and `routing` take times as arguments, and the layers above them read the
+//! The deterministic crates take times as arguments, and the layers above them read the
 //! times from `Clock`. Code that only measures a duration or sets a timer uses `Instant` directly.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

@@ -2,7 +2,7 @@
 //! even though another rule handles the request.
 //!
 //! A site applies to every request for its hosts. A rule applies if it may match any interpretation
-//! of the request (`routing::matching::protection`), unless the rule that handles this
+//! of the request (`matching::protection`), unless the rule that handles this
 //! interpretation takes precedence. For a host without protection, the only cost is the look-up of
 //! the host.
 

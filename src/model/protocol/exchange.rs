@@ -1,6 +1,6 @@
 //! The top-level messages of a node's stream, and of a peer's response to a pull.
 //!
-//! Their payloads are defined in `follow`, `delta`, `head` and `overrides`. The `wire` module
+//! Their payloads are defined in `follow`, `delta`, `head` and `overrides`. `control::messages`
 //! encodes them and splits them into frames. Every list is bounded both when it is sent and when it
 //! is received.
 

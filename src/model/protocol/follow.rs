@@ -1,7 +1,7 @@
 //! The messages on the stream between a node and its orchestrator, apart from deltas.
 //!
 //! The node opens the stream with `Hello`, and the orchestrator responds with `Welcome`. From then
-//! on, the node sends a `Report` regularly. The `wire` module encodes these types.
+//! on, the node sends a `Report` regularly. `control::messages` encodes these types.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

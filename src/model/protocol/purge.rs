@@ -1,7 +1,7 @@
 //! Purges of the response cache, and a node's progress in applying them.
 //!
 //! Every issuer numbers its batches in a log of its own, so purges need no common order. The signed
-//! form of a batch is in `purge_batch`, and the logs are in `engine::purges`.
+//! form of a batch is in `purge_batch`, and the logs are in `replication::purges`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +27,7 @@ pub struct Purge {
 }
 
 /// Which responses of a host a purge covers. Paths are those that clients send, in the form of
-/// `routing::matching::matcher::normal`.
+/// `matching::matcher::normal`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PurgeScope {
     /// One path.
@@ -53,7 +53,7 @@ pub struct PurgeSubject<'a> {
     pub rule: &'a str,
     /// The request's host in lower case, without port and trailing dot.
     pub host: &'a str,
-    /// The request's path, normalised by `routing::matching::matcher::normal`.
+    /// The request's path, normalised by `matching::matcher::normal`.
     pub path: &'a str,
     /// The request's query, without its `?`.
     pub query: Option<&'a str>,
@@ -83,7 +83,7 @@ impl Purge {
     /// Whether this purge covers a cached response.
     ///
     /// The cache's own purge table must cover at least the same responses. It also covers other
-    /// spellings of a URL (`routing::cache::spelling`).
+    /// spellings of a URL (`proxy::cache::policy::spelling`).
     pub fn covers(&self, subject: &PurgeSubject<'_>) -> bool {
         let in_scope = match &self.scope {
             PurgeScope::Url { path, query } => {

@@ -90,7 +90,7 @@ pub struct TargetAddress {
     pub scheme: Scheme,
     /// The lower-case host name or IP literal (IPv6 without brackets).
     pub host: String,
-    /// The port. If the URL has none, `wire` fills in the scheme's default.
+    /// The port. If the URL has none, the parser fills in the scheme's default.
     pub port: u16,
     /// The only region whose nodes connect to the target. They relay the requests of all other
     /// nodes. `None` if every node connects directly.

@@ -1,7 +1,7 @@
 //! Which relays an orchestrator names as parents of the cache.
 //!
 //! All nodes receive the same parents, those of their own region included, so that they send the misses
-//! of one key to the same node. `routing::cache::parents` chooses among them.
+//! of one key to the same node. `balancer::parents` chooses among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! Imports latency estimates from neighbours for targets that this node has not measured yet.
 //!
 //! The task asks a few neighbours at distinct distances, the nearest first.
-//! `routing::balance::prior` limits and weights their estimates. A target that no neighbour knows
+//! `balancer::prior` limits and weights their estimates. A target that no neighbour knows
 //! is requested again at growing intervals.
 
 use std::collections::{BTreeMap, HashMap};

@@ -1,7 +1,7 @@
 //! Asks neighbours for their relays, so that a node also finds relays that no orchestrator has
 //! listed to it.
 //!
-//! The responses are only hints. `engine::relays::directory` uses a hinted address only after a
+//! The responses are only hints. `balancer::relays::directory` uses a hinted address only after a
 //! probe has verified it. This costs three small requests a minute while the node follows an
 //! orchestrator, and three every ten seconds otherwise.
 

@@ -4,7 +4,7 @@
 //! The table follows the list of parents and the results of probes. Responses that came from a
 //! revoked node are dropped from the cache.
 //!
-//! `engine::relays::parents` decides when a parent is probed, and `path_prober` sends the probes.
+//! `balancer::relays::parent_health` decides when a parent is probed, and `path_prober` sends the probes.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,7 +1,7 @@
 //! Probes relays, detours and cache parents, so that failures are found without client requests.
 //!
 //! The task also passes revocations and the traffic threads' observations to the relay directory,
-//! and publishes whether this node is draining. All decisions are in `engine::relays`.
+//! and publishes whether this node is draining. All decisions are in `balancer::relays`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

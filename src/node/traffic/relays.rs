@@ -1,7 +1,7 @@
 //! Holds the addresses of other regions' relays, and the certificate with which this node uses
 //! them.
 //!
-//! `engine::relays::directory` decides which relays the node knows and what their states are. This file
+//! `balancer::relays::directory` decides which relays the node knows and what their states are. This file
 //! publishes the result to the traffic threads and keeps it on disk, so that a node reaches other
 //! regions when it starts while no orchestrator runs.
 

@@ -1,4 +1,4 @@
-//! Forgets nodes that belonged to a node group and have left. `engine::groups` decides which.
+//! Forgets nodes that belonged to a node group and have left. `monitor::problems::groups` decides which.
 //!
 //! This uses the same command as an operator does, so the store and the other orchestrators forget
 //! the nodes too. The ledger does not change.

@@ -1,5 +1,5 @@
 //! Tests a silent target, and compares it with the other paths and targets that its requests could
-//! use. `routing::evidence` decides when a comparison probe is needed, and what follows from the
+//! use. `balancer::evidence` decides when a comparison probe is needed, and what follows from the
 //! result.
 //!
 //! Begin with `comparison`. Tests are neither attempts nor latency samples, so a target that passes

@@ -1,6 +1,6 @@
 //! Sends a request to the targets of its rule: selection, attempts, retries and the response.
 //!
-//! Begin with `plan_loop`, where the request's `routing::plan::Plan` makes the decisions and a
+//! Begin with `plan_loop`, where the request's `balancer::plan::Plan` makes the decisions and a
 //! `Sender` carries them out. `attempts` enters that loop for a client's request, and `for_node`
 //! for another node's.
 //!

@@ -1,4 +1,4 @@
-//! Prepares a request for retries by classifying its method and keeping its body. `routing::plan`
+//! Prepares a request for retries by classifying its method and keeping its body. `balancer::plan`
 //! decides whether to retry.
 
 use std::future::poll_fn;

@@ -1,6 +1,6 @@
 //! Selects the set and the target of a request, from the state of its rule at this node.
 //!
-//! The `routing` crate makes the choice. This file adds client affinity, and starts the round-trip
+//! The `balancer` crate makes the choice. This file adds client affinity, and starts the round-trip
 //! measurements that a choice needs.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Sends one probe to a relay. `engine::relays::health` decides when, and `listener::relay_probes` answers.
+//! Sends one probe to a relay. `balancer::relays::health` decides when, and `listener::relay_probes` answers.
 //!
 //! The relay's process must answer, so a probe fails if only the kernel still accepts connections.
 

@@ -1,6 +1,6 @@
 //! Relays: nodes of other regions, which pass requests on to targets that only their region reaches.
 //!
-//! `routing::plan` decides which requests use a relay, and `engine::relays::health` decides each
+//! `balancer::plan` decides which requests use a relay, and `balancer::relays::health` decides each
 //! relay's state. Traffic threads only read that state and record their requests and failures.
 //!
 //! Invariant: a relay must present a node certificate of its region, so that no other program

@@ -1,6 +1,6 @@
 //! What the control plane decides about rules and sites that protect their hosts.
 //!
-//! Everything here works on outlines, the parts of rules that the control plane reads. `wire`
+//! Everything here works on outlines, the parts of rules that the control plane reads. `rules`
 //! extracts them from the rules' bytes. Whether a request is let in is decided in `proxy`.
 
 pub mod auth_services;

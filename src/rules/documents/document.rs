@@ -1,6 +1,6 @@
 //! Converts rules from YAML, JSON and protobuf to typed rules with canonical bytes, and back.
 //!
-//! All formats go through the same validation (`wire::schema`), so that they agree.
+//! All formats go through the same validation (`documents::sections`), so that they agree.
 //!
 //! Invariants:
 //! - `ParsedRule::data` is canonical: equal rules have equal bytes, whatever their input format.

@@ -5,7 +5,7 @@
 //! - the values with which `access` and `when` compare a header or a query parameter
 //!
 //! A header's name never decides, because any header can carry a key. Names and `match` stay
-//! visible. A write refuses the placeholder `…` (`schema::hidden`).
+//! visible. A write refuses the placeholder `…` (`syntax::hidden`).
 
 use std::collections::BTreeSet;
 

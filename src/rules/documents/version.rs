@@ -5,7 +5,7 @@
 //! or compiles its expressions, so it also works for rules that this release rejects.
 //!
 //! One pass over the bytes sets the flags. The message is decoded at most once, when a fact needs
-//! it, which the flags rule out for most rules. Other modules of `wire` add such facts as methods.
+//! it, which the flags rule out for most rules. Other modules of `documents` add such facts as methods.
 
 use std::cell::OnceCell;
 

@@ -11,7 +11,7 @@ use crate::syntax::problems::Findings;
 use crate::syntax::read_state::ReadState;
 use crate::syntax::section::Section;
 
-/// A kind of filter. A new kind also needs a rule format in `wire/fields.rs`.
+/// A kind of filter. A new kind also needs a rule format in `documents/fields.rs`.
 pub struct FilterKind {
     /// The filter's key in rule documents, which is a field of the message `Filter`.
     pub name: &'static str,

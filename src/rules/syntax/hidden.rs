@@ -1,6 +1,6 @@
 //! The placeholder that replaces a secret for a client that may not write the rule.
 //!
-//! `wire::secrets` decides which values are secret. Invariant: only a rule that is read for display
+//! `documents::secrets` decides which values are secret. Invariant: only a rule that is read for display
 //! may contain the placeholder, so that writing such a rule back cannot replace the real values.
 
 use crate::syntax::problems::InvalidValue;

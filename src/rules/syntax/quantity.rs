@@ -1,6 +1,6 @@
 //! Parses and prints durations, sizes and percentages as people write them.
 //!
-//! Outside `wire`, these values are a plain `Duration`, a number of bytes and a ratio.
+//! Outside documents, these values are a plain `Duration`, a number of bytes and a ratio.
 //!
 //! Invariant: each `parse_*` reads the output of its `show_*` back to the same value, and equal
 //! values print the same text. The canonical bytes of rules depend on this.

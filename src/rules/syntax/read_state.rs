@@ -1,7 +1,7 @@
 //! The state that is shared while the rules of one document are validated: whether the rules are
 //! new, how much memory their compiled expressions take, and how much work hints have taken.
 //!
-//! `routing::matching::expression` measures each expression. Once a limit is exceeded, nothing more
+//! `matching::expression` measures each expression. Once a limit is exceeded, nothing more
 //! is compiled, because a document within all other limits could otherwise take hours.
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Chooses the cache parents for one target of a rule, for fetches and for `explain`. The policy is
-//! in `routing::cache::parents`.
+//! in `balancer::parents`.
 
 use std::sync::Arc;
 

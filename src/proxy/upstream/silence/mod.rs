@@ -1,4 +1,4 @@
-//! Detects silent connections to targets and relays. `routing::evidence::ConnectionSilence` decides when they
+//! Detects silent connections to targets and relays. `balancer::evidence::ConnectionSilence` decides when they
 //! are closed.
 //!
 //! The kernel's timeouts are not suitable. Retransmission lasts a quarter of an hour, and

@@ -1,7 +1,7 @@
 //! The JSON Schema constraints that the descriptors lack: required keys, patterns, enums and
 //! ranges.
 //!
-//! The validation in `wire::schema` and `filters` is authoritative. This module repeats the part
+//! The validation in `documents::sections` and `filters` is authoritative. This module repeats the part
 //! that a schema can express, and tests compare the two. A field that is not listed here may have
 //! any value of its type.
 

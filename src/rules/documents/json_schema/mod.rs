@@ -25,7 +25,7 @@ pub fn json_schema() -> Value {
     definitions.insert("Rule".to_owned(), entry(&["id", "data"]));
     definitions.insert("RuleUnderItsId".to_owned(), entry(&["data"]));
 
-    // As in `wire::document`, rules are keyed by id if all values are mappings and one has `data`.
+    // As in `documents::document`, rules are keyed by id if all values are mappings and one has `data`.
     let is_by_id = json!({
         "type": "object",
         "additionalProperties": { "type": "object" },
