@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use tradewind_client::api::ClientWrite;
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::text::file_text;
-use tradewind_platform::storage::text_file;
 use tradewind_rules::documents::document::defined_ids;
 
 /// The largest file with another extension that is searched for rules, in bytes.
@@ -142,15 +141,17 @@ pub(super) fn has_rules(path: &Path) -> bool {
 
 /// Returns the ids of the rules that a file defines, even if those rules are invalid.
 fn ids_in(file: &Path) -> Result<Vec<String>, CommandFailure> {
+    // Zero bytes are dropped, so that even a file that `apply` would refuse keeps its rules.
+    let read = || Ok(file_text::decode_lossy(&std::fs::read(file)?).text.replace('\0', ""));
+
     if !is_rule_file(file) {
         let is_small =
             file.metadata().is_ok_and(|it| it.is_file() && it.len() <= MAX_OTHER_FILE_BYTES);
-        let text = if is_small { text_file::read(file).ok() } else { None };
+        let text = if is_small { read().ok() } else { None };
         return Ok(text.and_then(|text| defined_ids(&text)).unwrap_or_default());
     }
 
-    let bytes = std::fs::read(file).map_err(|error| unreadable(file, &error))?;
-    let text = file_text::decode_lossy(&bytes).text;
+    let text = read().map_err(|error| unreadable(file, &error))?;
     Ok(defined_ids(&text).unwrap_or_else(|| values_of_id_keys(&text)))
 }
 
@@ -199,6 +200,7 @@ mod tests {
             ("a/b/web.yaml", SHOP),
             ("shop.yaml.txt", SHOP),
             ("a/windows.YML", "\u{feff}id: shop\r\ndata: { respond: {} }\r\n"),
+            ("a/utf-16.yaml", &String::from_iter(SHOP.chars().flat_map(|it| [it, '\0']))),
             ("a/list.json", r#"[{"id": "blog", "data": {}}, {"id": "shop", "data": {}}]"#),
             ("a/by-id.json", r#"{"shop": {"version": 1, "data": {}}}"#),
             ("a/invalid.yaml", "id: shop\ndata: { nonsense: 1 }\n"),
