@@ -111,6 +111,24 @@ fn import_cycles_are_small_and_local() {
     assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
 }
 
+/// Every method can change every field, so a reader has to know all of these files.
+#[test]
+fn forwarding_types_have_methods_in_at_most_three_files() {
+    let mut files_of_type: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (_, module) in MODULES.iter().filter(|(_, it)| it.file.starts_with("proxy/forward/")) {
+        for line in module.text.lines().filter(|line| line.starts_with("impl")) {
+            // The type is the last name that is not between angle brackets.
+            let outside = line.split(['<', '>']).step_by(2).flat_map(str::split_whitespace);
+            let name = outside.filter(|word| *word != "{").last().unwrap();
+            files_of_type.entry(name).or_default().insert(&module.file);
+        }
+    }
+
+    assert!(files_of_type.contains_key("Sender"), "{files_of_type:?}");
+    files_of_type.retain(|_, files| files.len() > 3);
+    assert!(files_of_type.is_empty(), "{files_of_type:#?}");
+}
+
 #[test]
 fn log_fields_do_not_shadow_reserved_json_keys() {
     for (_, module) in MODULES.iter() {

@@ -1,4 +1,7 @@
-//! Mistakes in the manifests that Cargo accepts, and that skip tests or compile libraries twice.
+//! Mistakes in the manifests that Cargo accepts, and that skip tests, compile libraries twice or
+//! cross the layers of the crates.
+
+use std::collections::BTreeSet;
 
 use toml::Table;
 use tradewind_test_support::repository_path;
@@ -37,5 +40,31 @@ fn test_support_crate_lists_all_external_dependencies() {
     for (name, folder) in dependencies() {
         let is_named = text.lines().any(|line| line.split(['.', ' ']).next() == Some(&name));
         assert_eq!(is_named, folder.is_none(), "{name} in tests/support/Cargo.toml");
+    }
+}
+
+/// The crates that `name` can reach along the arrows of a Mermaid flowchart.
+fn reachable<'c>(chart: &'c str, name: &str) -> BTreeSet<&'c str> {
+    let names = |side: &'c str| side.split('&').map(str::trim);
+    let arrows = chart.lines().filter_map(|line| line.split_once("-->"));
+    let own = arrows.filter(|(from, _)| names(from).any(|it| it == name));
+    let next = own.flat_map(|(_, to)| names(to));
+    next.flat_map(|next| reachable(chart, next).into_iter().chain([next])).collect()
+}
+
+#[test]
+fn crates_depend_only_along_arrows_of_architecture_page() {
+    let page = std::fs::read_to_string(repository_path("docs/internals/architecture.md")).unwrap();
+    let (_, section) = page.split_once("## Crates").unwrap();
+    let chart = section.split("```").nth(1).unwrap();
+
+    for (name, folder) in dependencies() {
+        let Some(folder) = folder else { continue };
+        let allowed = reachable(chart, name.trim_prefix("tradewind-"));
+        let member = manifest(&folder);
+        let used = member["dependencies"].as_table().unwrap().keys();
+        for used in used.filter_map(|it| it.strip_prefix("tradewind-")) {
+            assert!(allowed.contains(used), "{name} may not depend on {used}");
+        }
     }
 }
