@@ -145,7 +145,6 @@ const MAX_REMEMBERED_WRITES: usize = limits::WRITE_IDS / 10;
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
 
     use serde_json::json;
 
@@ -162,21 +161,19 @@ mod tests {
         };
 
         let first = new(one);
-        assert_matches!(look_up(&answers, &key, one), IdempotencyLookup::UnderWay);
-        assert_matches!(look_up(&answers, &key, other), IdempotencyLookup::OtherWrite);
+        assert!(matches!(look_up(&answers, &key, one), IdempotencyLookup::UnderWay));
+        assert!(matches!(look_up(&answers, &key, other), IdempotencyLookup::OtherWrite));
 
         first.refused();
         drop(new(other));
-        assert_matches!(
-            look_up(&answers, &key, one),
-            IdempotencyLookup::OtherWrite,
+        assert!(
+            matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
             "outcome unknown"
         );
 
         new(other).refused();
-        assert_matches!(
-            look_up(&answers, &key, one),
-            IdempotencyLookup::OtherWrite,
+        assert!(
+            matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite),
             "still unknown"
         );
 
@@ -186,6 +183,6 @@ mod tests {
             panic!()
         };
         assert_eq!((status, body), (StatusCode::OK, json!(1)));
-        assert_matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite);
+        assert!(matches!(look_up(&answers, &key, one), IdempotencyLookup::OtherWrite));
     }
 }

@@ -87,7 +87,6 @@ const CACHE_BYTES: usize = 32 << 20;
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
 
     use redb::ReadableDatabase;
 
@@ -107,7 +106,7 @@ mod tests {
             opened.held.commits.ledger().head()
         );
         assert!(copy.writable(&path).is_err());
-        assert_matches!(StoreFile::open(&path), Err(StoreError::Locked(_)));
+        assert!(matches!(StoreFile::open(&path), Err(StoreError::Locked(_))));
     }
 
     #[test]

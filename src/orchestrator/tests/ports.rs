@@ -35,11 +35,11 @@ async fn non_loopback_listener_requires_token() {
     let local = OrchestratorOptions::local(home.path());
     let options = OrchestratorOptions { grpc_listen: open, ..local.clone() };
     let refused = Orchestrator::start(options).await;
-    assert_matches!(refused, Err(OrchestratorError::OpenPort(_)));
+    assert!(matches!(refused, Err(OrchestratorError::OpenPort(_))));
     let options = OrchestratorOptions { http_listen: open, ..local.clone() };
     assert!(Orchestrator::start(options).await.is_err());
     let empty = OrchestratorOptions { token: Some(String::new()), ..local };
-    assert_matches!(Orchestrator::start(empty).await, Err(OrchestratorError::BadToken));
+    assert!(matches!(Orchestrator::start(empty).await, Err(OrchestratorError::BadToken)));
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn orchestrators_can_share_process_but_not_data_directory() {
         running.push(start(home.path()).await);
     }
     let again = Orchestrator::start(OrchestratorOptions::local(homes[0].path())).await;
-    assert_matches!(again, Err(OrchestratorError::Store(_)));
+    assert!(matches!(again, Err(OrchestratorError::Store(_))));
     let clusters: std::collections::BTreeSet<_> =
         running.iter().map(Orchestrator::cluster).collect();
     assert_eq!(clusters.len(), 4);

@@ -1,6 +1,5 @@
 //! Claims about what survives.
 
-use std::assert_matches;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -143,14 +142,14 @@ fn key_file_is_private_and_required() {
     let key = home.path().join("cluster.key");
     assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
     fs::remove_file(&key).unwrap();
-    assert_matches!(Store::open(home.path(), home.path()), Err(StoreError::KeyLost(_)));
+    assert!(matches!(Store::open(home.path(), home.path()), Err(StoreError::KeyLost(_))));
 }
 
 #[test]
 fn open_store_cannot_be_opened_again() {
     let home = tempfile::tempdir().unwrap();
     let _opened = Store::open(home.path(), home.path()).unwrap();
-    assert_matches!(Store::open(home.path(), home.path()), Err(StoreError::Locked(_)));
+    assert!(matches!(Store::open(home.path(), home.path()), Err(StoreError::Locked(_))));
 }
 
 #[test]

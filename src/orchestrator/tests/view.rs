@@ -1,7 +1,5 @@
 //! Claims about what followers are sent.
 
-use std::assert_matches;
-
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::record::Body;
@@ -50,7 +48,7 @@ fn followers_at_same_position_share_encoded_delta() {
         assert_eq!(one.to.position(), positions[10]);
     }
     assert_eq!(frame(view.next(Some(positions[8]))).to.position(), positions[9]);
-    assert_matches!(view.next(Some(positions[10])), NextFrame::Current);
+    assert!(matches!(view.next(Some(positions[10])), NextFrame::Current));
 }
 
 #[test]

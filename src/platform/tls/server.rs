@@ -37,7 +37,7 @@ pub enum OfferedGroups {
 }
 
 /// A configuration for each choice of groups. Each resumes the sessions of the other.
-pub(crate) struct ServerConfigs {
+pub struct ServerConfigs {
     usual: Arc<ServerConfig>,
     with_p384: Arc<ServerConfig>,
 }
@@ -76,7 +76,7 @@ impl OfferedGroups {
 }
 
 impl ServerConfigs {
-    pub(crate) fn new(
+    pub fn new(
         port: &TlsPortKind,
         certificates: impl ResolvesServerCert + 'static,
     ) -> Result<ServerConfigs, rustls::Error> {
@@ -90,7 +90,7 @@ impl ServerConfigs {
         Ok(ServerConfigs { usual: Arc::new(usual), with_p384: Arc::new(with_p384) })
     }
 
-    pub(crate) fn offering(&self, groups: OfferedGroups) -> Arc<ServerConfig> {
+    pub fn offering(&self, groups: OfferedGroups) -> Arc<ServerConfig> {
         match groups {
             OfferedGroups::Usual => self.usual.clone(),
             OfferedGroups::WithP384 => self.with_p384.clone(),

@@ -1,6 +1,5 @@
 //! Names with several addresses: an address without a server does not hide the others.
 
-use std::assert_matches;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::RawFd;
 use std::sync::mpsc::channel;
@@ -137,7 +136,7 @@ fn dialer_tries_next_address_when_first_is_unresponsive() {
     block_on(async {
         let opened = timeout(TEST_TIMEOUT, dialer.open(&endpoint, false)).await;
         let (opened, rtt) = opened.expect("the second address is tried").unwrap();
-        assert_matches!(opened, OpenedConnection::Http1(_));
+        assert!(matches!(opened, OpenedConnection::Http1(_)));
         assert!(rtt < STAGGER, "{rtt:?} is not the winner's alone");
         let reached = timeout(TEST_TIMEOUT, dialer.reach(&endpoint)).await;
         assert!(reached.expect("the second address is tried").is_ok());

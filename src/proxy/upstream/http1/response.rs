@@ -144,7 +144,6 @@ const USUAL_FIELDS: usize = 100;
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
 
     use super::*;
     use crate::transport::fields::headers::MAX_FIELDS;
@@ -228,7 +227,7 @@ mod tests {
 
         let many = "x: 1\r\n".repeat(MAX_FIELDS + 1);
         let many = parsed(&format!("HTTP/1.1 200 OK\r\n{many}\r\n"), false);
-        assert_matches!(many, Some((ParsedHead::TooLarge, _)));
+        assert!(matches!(many, Some((ParsedHead::TooLarge, _))));
     }
 
     #[test]
@@ -237,7 +236,10 @@ mod tests {
             let text = format!("HTTP/1.1 200 OK\r\n{}\r\nrest", "x: 1\r\n".repeat(many));
             let (head, left) = complete_head(&text, false).unwrap();
             assert_eq!((head.response.headers().len(), left), (many, 4));
-            assert_matches!(parsed(&text[..text.len() - 6], false), Some((ParsedHead::Partial, _)));
+            assert!(matches!(
+                parsed(&text[..text.len() - 6], false),
+                Some((ParsedHead::Partial, _))
+            ));
         }
     }
 
@@ -245,13 +247,13 @@ mod tests {
     fn preserves_reason_phrase_after_interim_response() {
         let text = "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 Fine\r\n\r\n";
         let mut bytes = Bytes::copy_from_slice(text.as_bytes());
-        assert_matches!(head(&mut bytes, false), Some(ParsedHead::Interim(_)));
+        assert!(matches!(head(&mut bytes, false), Some(ParsedHead::Interim(_))));
         let Some(ParsedHead::Head(head)) = head(&mut bytes, false) else { panic!("no head") };
         let reason = head.response.extensions().get::<ReasonPhrase>().unwrap();
         assert_eq!(reason.as_bytes(), b"Fine");
-        assert_matches!(
+        assert!(matches!(
             parsed("HTTP/1.1 200 OK\r\nx: 1\r\n", false),
             Some((ParsedHead::Partial, _))
-        );
+        ));
     }
 }

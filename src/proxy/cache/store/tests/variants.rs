@@ -1,7 +1,5 @@
 //! The entries of one key, their codings, and the marks of keys without entries.
 
-use std::assert_matches;
-
 use tradewind_rules::filters::Coding;
 
 use super::*;
@@ -20,8 +18,8 @@ fn variant_limit_evicts_unused_variants_first() {
     let stored: Vec<usize> = (0..100).filter(|it| variant(*it).is_stored(&store)).collect();
     assert_eq!(stored, [0].into_iter().chain(69..100).collect::<Vec<_>>());
     let miss = |page: Page| store.peek(&page.key(), &page.request(), at(0), |_| true);
-    assert_matches!(miss(variant(1)), CacheLookup::VaryMiss);
-    assert_matches!(miss(page("/b")), CacheLookup::UriMiss);
+    assert!(matches!(miss(variant(1)), CacheLookup::VaryMiss));
+    assert!(matches!(miss(page("/b")), CacheLookup::UriMiss));
 }
 
 #[test]
