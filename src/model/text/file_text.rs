@@ -15,7 +15,7 @@ pub struct LossyText {
 
 impl LossyText {
     /// Whether invalid bytes were replaced in this line of the text.
-    pub fn is_damaged(&self, line: &str) -> bool {
+    pub fn is_corrupt(&self, line: &str) -> bool {
         self.has_replacements && line.contains(char::REPLACEMENT_CHARACTER)
     }
 }
@@ -26,7 +26,7 @@ pub fn decode(bytes: impl AsRef<[u8]>) -> Result<String, String> {
     let file = decode_lossy(bytes.as_ref());
 
     for (number, line) in (1..).zip(file.text.lines()) {
-        if file.is_damaged(line) {
+        if file.is_corrupt(line) {
             let encoding = file.encoding;
             return Err(format!("line {number} is not valid {encoding}; save the file as UTF-8"));
         }

@@ -24,7 +24,7 @@ pub(in crate::forward) struct Overflow {
 
 impl Overflow {
     /// Records that the attempt has waited for a connection since `begun`, unless an earlier send
-    /// has waited in vain.
+    /// has already waited without success.
     pub(in crate::forward) fn begin_waiting(&mut self, begun: Instant) {
         self.unaccepted_since.get_or_insert(begun);
     }

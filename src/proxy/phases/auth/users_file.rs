@@ -19,7 +19,7 @@ pub fn read(content: &[u8]) -> (Vec<User>, Vec<String>) {
 
         let number = index + 1;
         match read_line(line) {
-            _ if file.is_damaged(line) => {
+            _ if file.is_corrupt(line) => {
                 faults.push(format!("line {number}: invalid {}", file.encoding));
             }
             Ok(user) if is_complete(&user.hash) => users.push(user),
