@@ -27,6 +27,7 @@ words! {
         MaxConnections = "max_connections",
         HandshakeQueue = "handshake_queue",
         Overloaded = "overloaded",
+        FairShare = "fair_share",
         Memory = "memory",
         HalfClosed = "half_closed",
         Displaced = "displaced",
@@ -77,6 +78,7 @@ impl Cut {
             Cut::Overloaded => {
                 "refused a request because --max-requests or --max-memory was reached"
             }
+            Cut::FairShare => "refused a request to leave room for other rules",
             Cut::Memory => "aborted the longest-stalled transfer to stay within --max-memory",
             Cut::TargetGone => {
                 "closed a connection because its target failed a health check or was removed from \
@@ -117,6 +119,7 @@ impl Cuts {
             Cut::MaxConnections
             | Cut::HandshakeQueue
             | Cut::Overloaded
+            | Cut::FairShare
             | Cut::Memory
             | Cut::Buffering
             | Cut::DrainTimeout => tracing::warn!(reason, total, detail, "{text}"),

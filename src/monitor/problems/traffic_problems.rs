@@ -120,8 +120,8 @@ fn failing_nodes(of_rules: &[Finding]) -> Vec<Finding> {
 }
 
 fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Vec<Finding> {
-    let what =
-        "requests are rejected with 503 because --max-requests or --max-memory has been reached";
+    let what = "requests are rejected with 503 because --max-requests, --max-memory or a rule's \
+                share of the node has been reached";
     let advice = "find the rule with a request backlog and set limits.maxInFlight on it, or add \
                   capacity";
     of_nodes(traffic, |node| node.shed.incident(second), ProblemKind::NodeOverloaded, what, advice)

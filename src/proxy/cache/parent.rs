@@ -183,7 +183,9 @@ fn to_relay_failure(failure: RequestFailure) -> RelayFailure {
     );
 
     match failure {
-        RequestFailure::Overloaded | RequestFailure::Internal => RelayFailure::Relay,
+        RequestFailure::Overloaded | RequestFailure::ShareUsed(_) | RequestFailure::Internal => {
+            RelayFailure::Relay
+        }
         failure => RelayFailure::Target { failure, unsent },
     }
 }

@@ -83,6 +83,10 @@ pub(super) async fn unshared(
     exchange: &Exchange,
     request: &KeyedRequest,
 ) -> CacheResponse {
+    if let Err(failure) = exchange.take_shares() {
+        return CacheResponse::failed(failure, Forward::UriMiss);
+    }
+
     let fetch =
         Fetch::for_one(cache, exchange, request, &request::compared_fields(exchange), false);
     CacheResponse::of_fetch(exchange, Box::pin(fetch.run()).await, Forward::UriMiss)
@@ -120,6 +124,10 @@ impl<'r> CacheTransaction<'r> {
         for waits in 0.. {
             if let Some(served) = self.look_up() {
                 return served;
+            }
+            if let Err(failure) = self.exchange.take_shares() {
+                let stale = self.stale_on_error(None);
+                return stale.unwrap_or_else(|| CacheResponse::failed(failure, self.forward));
             }
             if waits == MAX_WAITS || !self.may_share_fetch() {
                 break;

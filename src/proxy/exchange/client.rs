@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, SocketAddr};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use http::header::HeaderValue;
 use http::{Uri, uri};
@@ -16,6 +16,7 @@ use crate::exchange::expiry::SenderClock;
 use crate::transport::activity::ConnectionActivity;
 use crate::transport::node_identity::NodePeer;
 use crate::transport::reused_timer::TimerSlot;
+use crate::transport::share::Claim;
 use crate::transport::splice::connection::Splicing;
 use crate::upstream::connection_auth::BoundConnections;
 
@@ -55,6 +56,9 @@ pub(crate) struct Client {
     uses_tls: bool,
     /// Whether there was a request on this connection.
     pub(crate) has_sent_request: Cell<bool>,
+    /// The connection's part of a rule's share, which its running requests keep alive. `None` until
+    /// the connection is first charged to a rule.
+    pub(super) claim: Cell<Option<Weak<Claim>>>,
     pub(crate) activity: Rc<ConnectionActivity>,
     /// A timer that successive responses on this connection reuse.
     pub(crate) timer: TimerSlot,
@@ -91,6 +95,7 @@ impl Client {
             identity: identity.map(Box::new),
             chain: None,
             has_sent_request: Cell::new(false),
+            claim: Cell::new(None),
             activity,
             timer: TimerSlot::default(),
             tunnel: Cell::default(),

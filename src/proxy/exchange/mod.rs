@@ -17,6 +17,7 @@ pub(super) mod recorder;
 pub(super) mod replaying;
 pub(super) mod reply;
 mod request;
+mod shares;
 pub mod shedding;
 pub(crate) mod spliced;
 pub(super) mod template_headers;

@@ -29,6 +29,7 @@ pub(crate) fn of_failure(failure: RequestFailure, is_cut_short: bool) -> Request
         | RequestFailure::HeadRejected
         | RequestFailure::Refused
         | RequestFailure::Overloaded
+        | RequestFailure::ShareUsed(_)
         | RequestFailure::NoUpgrade => return RequestOutcome::Abandoned,
         // A relay's refusal does not make the target unreachable, because it concerns only one
         // rule. Either the relay lacks the rule, or the rule's health check fails there.

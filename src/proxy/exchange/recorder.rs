@@ -45,6 +45,8 @@ use crate::transport::bodies::body::{BodyError, BodyProgress};
 use crate::transport::displaceable::Limit;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::headers::REQUEST_ID;
+use crate::transport::rule_shares::NodeBudget;
+use crate::transport::share::Claim;
 use crate::upstream::relays::Relay;
 
 /// The record of a running request.
@@ -58,6 +60,8 @@ pub(crate) struct RequestRecorder {
     route: RouteCell,
     /// Whether the request counts towards the limit of its rule.
     limited: Cell<bool>,
+    /// The request's parts of its rule's shares, if any are counted.
+    claims: Cell<Option<Box<Claims>>>,
     /// The target of the last attempt, as an index into the rule's targets.
     target: Cell<usize>,
     /// Whether the request was diverted from its usual target, to test whether its URL path works
@@ -84,7 +88,7 @@ pub(crate) struct RequestRecorder {
     is_omitted: Cell<bool>,
     /// The rule or site that refused the request.
     refused_by: Cell<Option<RuleId>>,
-    /// Why a dispatch or a replay has failed.
+    /// Why a dispatch or a replay has failed, or which share is used up.
     error_detail: Cell<Option<&'static str>>,
     role: Cell<RecorderRole>,
     /// The received and the sent bytes that have already been added to the metrics.
@@ -92,6 +96,9 @@ pub(crate) struct RequestRecorder {
     /// A value that a phase keeps alive until the request ends.
     pub(crate) kept: Cell<Option<Rc<dyn Any>>>,
 }
+
+/// A claim for each `NodeBudget`.
+type Claims = [Option<Rc<Claim>>; NodeBudget::COUNT];
 
 /// Which sides of a request a recorder counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -140,6 +147,7 @@ impl RequestRecorder {
             method: parts.method.clone(),
             route: RouteCell::default(),
             limited: Cell::new(false),
+            claims: Cell::new(None),
             target: Cell::new(0),
             is_comparison: Cell::new(false),
             record: RefCell::new(record),
@@ -348,6 +356,7 @@ impl RequestRecorder {
     /// one of its own targets, that is the matched rule again.
     pub(super) fn delegate(&self, route: Arc<ActiveRoute>) {
         self.leave_limit();
+        self.claims.take();
         self.sample.take();
         self.record.borrow_mut().is_delegated = route.payload.policy.entry.is_some();
         self.start_over(route);
@@ -417,6 +426,20 @@ impl RequestRecorder {
                 in_flight.fetch_sub(1, Relaxed);
             }
         }
+    }
+
+    /// Keeps the request's claim on a budget until the request ends or moves to another rule.
+    pub(crate) fn keep_claim(&self, budget: NodeBudget, claim: Rc<Claim>) {
+        let mut claims = self.claims.take().unwrap_or_default();
+        claims[budget as usize] = Some(claim);
+        self.claims.set(Some(claims));
+    }
+
+    pub(super) fn has_claim(&self, budget: NodeBudget) -> bool {
+        let claims = self.claims.take();
+        let has_claim = claims.as_ref().is_some_and(|claims| claims[budget as usize].is_some());
+        self.claims.set(claims);
+        has_claim
     }
 
     /// Records the start of an attempt at `target`.
@@ -586,8 +609,8 @@ impl RequestRecorder {
     pub(crate) fn fails(&self, failure: RequestFailure) {
         self.ends(RecordedOutcome::Failed);
         self.record.borrow_mut().error = Some(failure.cause());
-        if let RequestFailure::NotDelegated(_, why) = failure {
-            self.error_detail.set(Some(why));
+        if matches!(failure, RequestFailure::NotDelegated(..) | RequestFailure::ShareUsed(_)) {
+            self.error_detail.set(Some(failure.detail()));
         }
     }
 

@@ -73,7 +73,10 @@ pub(crate) fn failed(
     }
     if matches!(
         failure,
-        RequestFailure::RuleFull | RequestFailure::Overloaded | RequestFailure::Refused
+        RequestFailure::RuleFull
+            | RequestFailure::ShareUsed(_)
+            | RequestFailure::Overloaded
+            | RequestFailure::Refused
     ) {
         headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
@@ -81,7 +84,10 @@ pub(crate) fn failed(
         announce_quota(quota, headers);
     }
 
-    let proxy_status = format!("tradewind-{node}; error={}", failure.cause());
+    let mut proxy_status = format!("tradewind-{node}; error={}", failure.cause());
+    if let RequestFailure::ShareUsed(_) = failure {
+        proxy_status = format!("{proxy_status}; details=\"{}\"", failure.detail());
+    }
     if let Ok(value) = HeaderValue::from_bytes(proxy_status.as_bytes()) {
         headers.insert(PROXY_STATUS, value);
     }

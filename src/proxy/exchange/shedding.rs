@@ -13,12 +13,15 @@ use tradewind_telemetry::gauge::Gauge;
 
 use crate::transport::buffers::Buffers;
 use crate::transport::displaceable::{Displaceable, Limit};
+use crate::transport::share::Share;
 use crate::transport::stalls::Stalls;
 
 /// The load shedding state that all traffic threads share.
 #[derive(Debug)]
 pub struct Shedding {
     most_requests: i64,
+    /// The number of requests in flight up to which no shares are counted.
+    uncounted_requests: i64,
     memory_is_short: AtomicBool,
     /// Notified when file descriptors run short: idle connections to targets are closed.
     pub(crate) room: Arc<Notify>,
@@ -38,6 +41,7 @@ impl Shedding {
     pub fn beyond(requests: u32, buffers: Buffers) -> Shedding {
         Shedding {
             most_requests: i64::from(requests),
+            uncounted_requests: Share::uncounted(requests as usize) as i64,
             memory_is_short: AtomicBool::new(false),
             room: Arc::default(),
             stalls: Arc::default(),
@@ -50,6 +54,17 @@ impl Shedding {
     /// Sets whether memory is short; returns whether that changed.
     pub fn memory_is_short(&self, short: bool) -> bool {
         self.memory_is_short.swap(short, Relaxed) != short
+    }
+
+    /// Whether so many requests are in flight that each rule's share of them is counted.
+    #[inline]
+    pub(crate) fn counts_shares(&self, under_way: &Gauge) -> bool {
+        under_way.exceeds(self.uncounted_requests)
+    }
+
+    /// How many more requests the node may take.
+    pub(crate) fn free_requests(&self, under_way: &Gauge) -> usize {
+        usize::try_from(self.most_requests - under_way.get()).unwrap_or(0)
     }
 
     /// Whether a new request must be refused. `under_way` already includes the request. At the

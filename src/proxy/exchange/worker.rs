@@ -20,11 +20,13 @@ use tradewind_telemetry::tracer::Tracer;
 use crate::exchange::bounds::Bounds;
 use crate::exchange::lag::Lag;
 use crate::exchange::shedding::Shedding;
+use crate::routes::active::ActiveRoute;
 use crate::routes::readiness_state::Readiness;
 use crate::routes::sites::Routes;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::displaceable::Limit;
 use crate::transport::handshake_queue::HandshakeQueue;
+use crate::transport::rule_shares::RuleShares;
 use crate::transport::splice::pipe::Pipes;
 use crate::transport::write_batch::WriteBatch;
 use crate::upstream::pool::ConnectionPool;
@@ -76,6 +78,14 @@ impl Worker {
     /// The limits of the node and of this thread, against which each of its requests is counted.
     pub(crate) fn limits(&self) -> Vec<Limit> {
         vec![Limit::Node, Limit::of_thread(&self.connections)]
+    }
+
+    /// The shares of a rule. `None` if no other rule forwards, so that it may use the whole node.
+    pub(crate) fn shares_of<'r>(&self, route: &'r ActiveRoute) -> Option<&'r RuleShares> {
+        if self.routes.load().only_forwarding_rule() == Some(&route.id) {
+            return None;
+        }
+        Some(route.payload.stats.shares.get_or_init(Box::default))
     }
 
     /// Completes if the node is full after `kept_until`, and a request that only waits for its target

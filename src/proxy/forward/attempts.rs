@@ -29,6 +29,8 @@ use crate::transport::fields::headers;
 pub(crate) async fn forward(
     exchange: &mut Exchange,
 ) -> Result<Response<ProxyBody>, RequestFailure> {
+    exchange.take_shares()?;
+
     let progress = BodyProgress::new(exchange.worker.clock, exchange.begun());
     let mut body = take_body(exchange, &progress)?;
     let Exchange { worker, recorder, .. } = &*exchange;

@@ -5,6 +5,7 @@ pub(super) mod late_connection;
 mod late_replica;
 pub(super) mod overflow;
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use http::{Response, Version};
@@ -24,6 +25,7 @@ use crate::forward::target_path::TargetPath;
 use crate::forward::waiting::unless_evicted;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::rule_shares::NodeBudget;
 use crate::upstream::connection_auth;
 use crate::upstream::pool::{Endpoint, Lease};
 use crate::upstream::relays::Relay;
@@ -170,11 +172,26 @@ impl<'a> Connector<'a> {
         )
     }
 
-    /// Opens a new connection, and returns it with its round-trip time.
+    /// Opens a new connection within the rule's share, and returns it with its round-trip time.
     pub(super) async fn dial(
         &self,
         usage: Usage,
     ) -> Result<(Lease, Option<Duration>), RequestFailure> {
+        let exchange = self.context.exchange;
+        // The future is boxed because most requests reuse a connection.
+        let claim = Box::pin(exchange.claim_target_connection()).await?;
+        let (mut lease, round_trip) = self.open(usage).await?;
+
+        // Do not charge an HTTP/2 connection to one request, because many share it.
+        if let Some(claim) = claim
+            && lease.http2().is_none()
+        {
+            exchange.recorder.keep_claim(NodeBudget::TargetConnections, Rc::new(claim));
+        }
+        Ok((lease, round_trip))
+    }
+
+    async fn open(&self, usage: Usage) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let SendContext { exchange, attempt, .. } = self.context;
         let pool = &attempt.worker.pool;
         let special = self.special_endpoint(attempt.next_hop());

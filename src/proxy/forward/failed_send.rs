@@ -289,7 +289,9 @@ pub(super) fn cause_at_target(error: RequestFailure) -> FailureCause {
             FailureCause::BadUpload
         }
         RequestFailure::HeadRejected => FailureCause::HeadRejected,
-        RequestFailure::Overloaded | RequestFailure::Internal => FailureCause::Overloaded,
+        RequestFailure::Overloaded | RequestFailure::ShareUsed(_) | RequestFailure::Internal => {
+            FailureCause::Overloaded
+        }
         RequestFailure::ConnectRefused => FailureCause::ConnectRefused,
         RequestFailure::ConnectTimeout => FailureCause::ConnectTimeout,
         RequestFailure::NameUnknown => FailureCause::NameUnknown,

@@ -59,6 +59,8 @@ pub(crate) async fn send(
     body: ClientBody,
     body_deadline: Option<Instant>,
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
+    exchange.take_shares().map_err(|_| RelayFailure::Relay)?;
+
     let worker = &exchange.worker;
     let own_failure = |failure| RelayFailure::Target { failure, unsent: false };
     let progress = BodyProgress::new(worker.clock, exchange.begun());

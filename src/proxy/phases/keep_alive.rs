@@ -71,7 +71,7 @@ pub(crate) fn decide(
         if reconnects {
             activity.set_goes_away();
         }
-        if crowded || failure == Some(RequestFailure::Overloaded) {
+        if crowded || failure.is_some_and(RequestFailure::frees_connection) {
             activity.set_closing();
         }
         return;
@@ -101,10 +101,10 @@ pub(crate) fn decide(
 /// Whether an HTTP/1 connection must close after this response. That includes malformed requests,
 /// because it is uncertain where they end (RFC 9112, section 6.3).
 fn must_close(worker: &Worker, failure: Option<RequestFailure>) -> bool {
-    let always = matches!(
-        failure,
-        Some(RequestFailure::Overloaded | RequestFailure::BadRequest(_) | RequestFailure::Closed)
-    );
+    let always = failure.is_some_and(|failure| {
+        failure.frees_connection()
+            || matches!(failure, RequestFailure::BadRequest(_) | RequestFailure::Closed)
+    });
     always || worker.draining.get()
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
         RequestFailure::NoRoute => (RefusalCause::NoRule, None),
         RequestFailure::RuleFull => (RefusalCause::ConcurrencyLimit, full_level(exchange)),
         RequestFailure::TooLarge => (RefusalCause::BodyLimit, level_with_body_limit(exchange)),
-        RequestFailure::Overloaded => (RefusalCause::Overload, None),
+        RequestFailure::Overloaded | RequestFailure::ShareUsed(_) => (RefusalCause::Overload, None),
         RequestFailure::BadRequest(_)
         | RequestFailure::TargetTooLong
         | RequestFailure::HeadRejected

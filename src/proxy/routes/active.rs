@@ -35,6 +35,7 @@ use crate::routes::last_error::LastError;
 use crate::routes::policy::RulePolicy;
 use crate::routes::relay_routes::TlsDigests;
 use crate::routes::steering::{RuleSteering, StickyCookie};
+use crate::transport::rule_shares::RuleShares;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::names::TargetName;
 
@@ -162,6 +163,8 @@ pub struct RuleStats {
     pub(crate) doubts: AtomicBool,
     /// Requests that wait for a target.
     pub(crate) waiting: AtomicU16,
+    /// What the rule holds of the node's budgets. Created on first use.
+    pub(crate) shares: OnceLock<Box<RuleShares>>,
 }
 
 impl HasRuleCounters for RuleStats {

@@ -6,7 +6,7 @@
 //! routing table, and are dropped with it.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
@@ -17,7 +17,7 @@ use tradewind_matching::table::reservations::Reservation;
 use tradewind_matching::table::{Matched, Table};
 use tradewind_model::ids::RuleId;
 
-use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use crate::routes::elections::Elections;
 use crate::routes::policy::RulePolicy;
 use crate::routes::previous_rules::PreviousRules;
@@ -30,6 +30,7 @@ pub struct Routes {
     table: Table<ActiveRule>,
     protection: ActiveProtection,
     within_sites: ArcSwap<OrdMap<Key, Arc<ActiveRoute>>>,
+    only_forwarding_rule: OnceLock<Option<RuleId>>,
     /// The rule versions that were recently deleted, or whose `match` has changed.
     pub(crate) previous: PreviousRules,
     /// The targets that this node serves to other nodes, if it is a relay.
@@ -68,6 +69,7 @@ impl Routes {
             table,
             protection,
             within_sites: ArcSwap::default(),
+            only_forwarding_rule: OnceLock::new(),
             previous,
             relay_routes,
             readiness,
@@ -86,6 +88,16 @@ impl Routes {
         sites: &[&Arc<ActiveRoute>],
     ) -> FurtherProtection<'_> {
         self.protection.of_request(&self.table, request, matched, sites)
+    }
+
+    /// The rule that forwards requests, if there is exactly one.
+    pub(crate) fn only_forwarding_rule(&self) -> Option<&RuleId> {
+        let find = || {
+            let mut forwarding = self.table.routes().filter(|route| route.forwards());
+            let first = forwarding.next()?;
+            forwarding.next().is_none().then(|| first.id.clone())
+        };
+        self.only_forwarding_rule.get_or_init(find).as_ref()
     }
 
     /// The ids of the rules and sites that have protection at this node.

@@ -3,6 +3,8 @@
 use http::StatusCode;
 use tradewind_model::reports::outcome_counts::TargetError;
 
+use crate::transport::rule_shares::NodeBudget;
+
 /// Why there is no response from a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestFailure {
@@ -64,6 +66,8 @@ pub enum RequestFailure {
     Overloaded,
     /// The rule's limit of concurrent requests is reached.
     RuleFull,
+    /// The rule that the request would wait for has used up its share of this budget.
+    ShareUsed(NodeBudget),
     /// The client cannot be authenticated, because the users, the keys or the auth service are
     /// unavailable.
     AuthUnavailable,
@@ -153,6 +157,7 @@ impl RequestFailure {
             | RequestFailure::ProtectionRejected
             | RequestFailure::PurgeUnavailable
             | RequestFailure::RuleFull
+            | RequestFailure::ShareUsed(_)
             | RequestFailure::Overloaded
             | RequestFailure::Refused => StatusCode::SERVICE_UNAVAILABLE,
             RequestFailure::NoRelay
@@ -202,6 +207,14 @@ impl RequestFailure {
         matches!(self, RequestFailure::CertificateNotRequested | RequestFailure::PassedThrough)
     }
 
+    /// Whether the client's connection is closed to make room for other clients.
+    pub(crate) fn frees_connection(self) -> bool {
+        matches!(
+            self,
+            RequestFailure::Overloaded | RequestFailure::ShareUsed(NodeBudget::ClientConnections)
+        )
+    }
+
     /// The error type of RFC 9209, section 2.3.
     pub fn cause(self) -> &'static str {
         match self {
@@ -215,6 +228,7 @@ impl RequestFailure {
             | RequestFailure::SlowRequest
             | RequestFailure::TooLarge => "http_request_error",
             RequestFailure::RuleFull
+            | RequestFailure::ShareUsed(_)
             | RequestFailure::Overloaded
             | RequestFailure::Limited(_)
             | RequestFailure::Denied(_)
@@ -282,6 +296,15 @@ impl RequestFailure {
             RequestFailure::TooLarge => "the request body exceeds the size limit",
             RequestFailure::Overloaded => "the proxy is overloaded",
             RequestFailure::RuleFull => "the rule's concurrent request limit has been reached",
+            RequestFailure::ShareUsed(NodeBudget::ClientConnections) => {
+                "the rule has used up its share of the node's client connections"
+            }
+            RequestFailure::ShareUsed(NodeBudget::TargetConnections) => {
+                "the rule has used up its share of the node's connections to targets"
+            }
+            RequestFailure::ShareUsed(NodeBudget::Requests) => {
+                "the rule has used up its share of the node's concurrent requests"
+            }
             RequestFailure::AuthUnavailable => "authentication is unavailable",
             RequestFailure::ProtectionRejected => {
                 "a rule that protects this request could not be activated on this node"

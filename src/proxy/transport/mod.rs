@@ -17,6 +17,8 @@ pub mod node_identity;
 pub(crate) mod proxy_header;
 pub(crate) mod received_stream;
 pub(crate) mod reused_timer;
+pub mod rule_shares;
+pub(crate) mod share;
 pub(crate) mod splice;
 pub(crate) mod stall;
 mod stall_limit;

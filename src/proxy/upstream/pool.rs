@@ -273,9 +273,7 @@ impl ConnectionPool {
     ) -> Result<(OpenedConnection, Duration), RequestFailure> {
         let mut opened = self.dialer.open(to, for_tunnel).await;
         if matches!(opened, Err(RequestFailure::Overloaded)) {
-            if !self.close_idle() {
-                tokio::time::sleep(CLOSE_WAIT).await;
-            }
+            self.make_room().await;
             opened = self.dialer.open(to, for_tunnel).await;
         }
 
@@ -283,6 +281,14 @@ impl ConnectionPool {
             let remote = connection.remote();
             self.watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
         })
+    }
+
+    /// Frees the descriptors of idle connections. If this thread has none, gives the other threads
+    /// time to close theirs.
+    pub(crate) async fn make_room(&self) {
+        if !self.close_idle() {
+            tokio::time::sleep(CLOSE_WAIT).await;
+        }
     }
 
     /// Closes the idle connections of all threads; returns whether this thread had any.

@@ -93,21 +93,30 @@ async fn ask_service(
 ) -> Result<Response<ProxyBody>, RequestFailure> {
     let service_path =
         settings.path.parse::<PathAndQuery>().map_err(|_| RequestFailure::Internal)?;
+
+    // The wait counts towards the limits of the client's rule, and the shares of the service's rule.
+    exchange.recorder.enter_limit()?;
     let mut subrequest = request.into_subrequest(exchange, service);
     subrequest.outgoing.uri = service_path.into();
     subrequest.outgoing.host = rewritten_host(&subrequest)?;
 
-    let response = {
+    let response = if let Err(failure) = subrequest.take_shares() {
+        Err(failure)
+    } else {
         let call = pin!(attempts::forward(&mut subrequest));
         match sources.service_watch(&settings.rule) {
             Some(watch) => watch.observe(exchange.worker.clock, call).await,
             None => call.await,
         }
     };
+    exchange.recorder.leave_limit();
 
     let status = response.as_ref().map_or(StatusCode::SERVICE_UNAVAILABLE, Response::status);
     subrequest.recorder.respond(status);
-    let response = response.map_err(|_| unavailable(exchange))?;
+    let response = response.map_err(|failure| match failure {
+        RequestFailure::ShareUsed(_) => failure,
+        _ => unavailable(exchange),
+    })?;
 
     // A replay instruction is neither an approval nor a refusal that the client may see.
     if exchange.replay_headers().is_some_and(|it| asks_for_replay(response.headers(), &it.response))

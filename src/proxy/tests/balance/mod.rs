@@ -11,6 +11,7 @@ mod policies;
 pub(crate) mod replicas;
 mod retried_calls;
 mod retries;
+mod shares;
 mod steering;
 mod sticky_cookies;
 mod target_outcomes;
