@@ -23,6 +23,7 @@ use crate::exchange::shedding::Shedding;
 use crate::routes::active::ActiveRoute;
 use crate::routes::readiness_state::Readiness;
 use crate::routes::sites::Routes;
+use crate::transport::buffers::Buffers;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::displaceable::Limit;
 use crate::transport::handshake_queue::HandshakeQueue;
@@ -86,6 +87,12 @@ impl Worker {
             return None;
         }
         Some(route.payload.stats.shares.get_or_init(Box::default))
+    }
+
+    /// The memory for buffered bodies, within the share of this rule.
+    pub(crate) fn buffers_of<'a>(&'a self, route: &'a ActiveRoute) -> &'a Arc<Buffers> {
+        let of_node = &self.shedding.buffers;
+        self.shares_of(route).map_or(of_node, |shares| shares.buffers(of_node))
     }
 
     /// Completes if the node is full after `kept_until`, and a request that only waits for its target

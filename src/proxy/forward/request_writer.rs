@@ -70,7 +70,9 @@ impl<'a> RequestWriter<'a> {
         stream.set_repeatable(
             plan.retries().may_repeat() && (self.retry_body.has_copy() || self.retry_body.is_call),
         );
-        stream.send(request, Some(&self.context.attempt.worker.shedding.buffers));
+        let attempt = self.context.attempt;
+        let has_body = !request.body().is_end_stream();
+        stream.send(request, has_body.then(|| attempt.worker.buffers_of(attempt.route)));
         Ok(large_head)
     }
 

@@ -92,7 +92,7 @@ fn encoder_for_stream(
     coding: Coding,
     length: Option<u64>,
 ) -> Option<Encoder> {
-    let buffers = &exchange.worker.shedding.buffers;
+    let buffers = exchange.worker.buffers_of(exchange.route.as_ref()?);
     let bytes = encoder::memory_bytes(coding);
     let is_short = length.is_some_and(|length| length <= SHORT_RESPONSE_BYTES);
     let held = if is_short { buffers.hold(bytes) } else { buffers.hold_for_long(bytes) };

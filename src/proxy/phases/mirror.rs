@@ -126,7 +126,7 @@ impl RequestCopy {
                     original_body,
                     limit,
                     running.at_rule() > FEW_COPIES,
-                    &original.worker.shedding.buffers,
+                    original.worker.buffers_of(&route),
                 )?;
                 original.body_copies.push(copy);
                 body = Some(copied);

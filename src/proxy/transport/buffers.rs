@@ -1,16 +1,20 @@
 //! The memory budget for buffered bodies and for compression, which all traffic threads share.
 //!
-//! When the budget is used up, bodies are streamed without buffering.
+//! When the budget or a rule's share of it is used up, bodies are streamed without buffering.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The memory budget for buffered bodies.
+use crate::transport::share::{Claim, Share};
+
+/// Access to the memory budget for buffered bodies.
 #[derive(Debug)]
 pub struct Buffers {
-    left: AtomicUsize,
+    left: Arc<AtomicUsize>,
     total: usize,
+    /// The share to which reservations are charged. Without one, they may use the whole budget.
+    share: Option<Arc<Share>>,
 }
 
 /// A reserved part of the `Buffers` budget, which is released on drop.
@@ -18,29 +22,36 @@ pub struct Buffers {
 pub(crate) struct BufferReservation {
     buffers: Arc<Buffers>,
     bytes: usize,
+    /// The part of `bytes` that was reserved while shares were counted.
+    claim: Option<Claim>,
 }
 
 impl Buffers {
     /// Creates a budget of `bytes` for all bodies together.
     pub fn of(bytes: usize) -> Buffers {
-        Buffers { left: AtomicUsize::new(bytes), total: bytes }
+        Buffers { left: Arc::new(AtomicUsize::new(bytes)), total: bytes, share: None }
+    }
+
+    /// The same budget for a new holder, which may use only its share.
+    pub(crate) fn for_holder(&self) -> Buffers {
+        Buffers { left: self.left.clone(), total: self.total, share: Some(Arc::default()) }
     }
 
     /// Reserves `bytes`, or returns `None` if too little is left.
     pub(crate) fn hold(self: &Arc<Self>, bytes: usize) -> Option<BufferReservation> {
-        self.hold_leaving(bytes, 0)
+        let mut held = self.empty_reservation();
+        held.grow(bytes).then_some(held)
     }
 
     /// Reserves `bytes` for a use that may last hours. Returns `None` unless half of the budget
     /// stays free.
     pub(crate) fn hold_for_long(self: &Arc<Self>, bytes: usize) -> Option<BufferReservation> {
-        self.hold_leaving(bytes, self.total / 2)
+        let mut held = self.empty_reservation();
+        held.grow_for_long(bytes, false).then_some(held)
     }
 
-    fn hold_leaving(self: &Arc<Self>, bytes: usize, reserve: usize) -> Option<BufferReservation> {
-        let take = |left: usize| left.checked_sub(bytes).filter(|left| *left >= reserve);
-        self.left.try_update(Relaxed, Relaxed, take).ok()?;
-        Some(BufferReservation { buffers: self.clone(), bytes })
+    fn empty_reservation(self: &Arc<Self>) -> BufferReservation {
+        BufferReservation { buffers: self.clone(), bytes: 0, claim: None }
     }
 }
 
@@ -53,20 +64,31 @@ impl Default for Buffers {
 impl BufferReservation {
     /// Reserves `bytes` more. Returns false if too little is left.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
-        self.join(self.buffers.hold(bytes))
+        self.grow_leaving(bytes, 0)
     }
 
     /// Reserves `bytes` more within the limit of `hold_for_long`. A caller with many reservations
     /// (`has_many`) may use only three quarters of that limit.
     pub(crate) fn grow_for_long(&mut self, bytes: usize, has_many: bool) -> bool {
         let total = self.buffers.total;
-        let reserve = total / 2 + if has_many { total / 8 } else { 0 };
-        self.join(self.buffers.hold_leaving(bytes, reserve))
+        self.grow_leaving(bytes, total / 2 + if has_many { total / 8 } else { 0 })
     }
 
-    fn join(&mut self, more: Option<BufferReservation>) -> bool {
-        let Some(mut more) = more else { return false };
-        self.bytes += std::mem::take(&mut more.bytes);
+    /// Reserves `bytes` more, within the holder's share of the budget without `reserve`.
+    fn grow_leaving(&mut self, bytes: usize, reserve: usize) -> bool {
+        let Buffers { left, total, share } = &*self.buffers;
+        let counted_share =
+            |free| share.as_ref().filter(|_| Share::is_counted(free, total - reserve));
+        let take = |left: usize| {
+            let free = left.checked_sub(bytes)?.checked_sub(reserve)?;
+            counted_share(free).is_none_or(|share| share.allows(free)).then_some(left - bytes)
+        };
+        let Ok(before) = left.try_update(Relaxed, Relaxed, take) else { return false };
+
+        self.bytes += bytes;
+        if let Some(share) = counted_share(before - bytes - reserve) {
+            self.claim.get_or_insert_with(|| share.claim(0)).grow(bytes);
+        }
         true
     }
 }
@@ -92,5 +114,21 @@ mod tests {
         let second = buffers.hold(3);
         drop(first);
         assert!(second.is_some() && buffers.hold(8).is_none() && buffers.hold(7).is_some());
+    }
+
+    #[test]
+    fn holder_leaves_room_for_others_in_short_and_long_uses() {
+        let node = Buffers::of(36_000);
+        let [files, shop] = [(); 2].map(|()| Arc::new(node.for_holder()));
+
+        let paused = Vec::from_iter(std::iter::from_fn(|| files.hold_for_long(100)));
+        assert_eq!(paused.len(), 170);
+        assert!(shop.hold_for_long(1_000).is_some());
+        assert!(shop.hold(18_000).is_some());
+        drop(paused);
+
+        let uploads = Vec::from_iter(std::iter::from_fn(|| files.hold(100)));
+        assert_eq!(uploads.len(), 340);
+        assert!(shop.hold(2_000).is_some());
     }
 }

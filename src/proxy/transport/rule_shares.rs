@@ -1,11 +1,12 @@
 //! A rule's shares of the budgets of a node.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, ThreadId};
 
 use tradewind_model::lock::Locked;
 
+use crate::transport::buffers::Buffers;
 use crate::transport::share::Share;
 
 /// A budget of which a request needs a part to be forwarded.
@@ -29,9 +30,15 @@ pub(crate) struct RuleShares {
     client_connections: Mutex<HashMap<ThreadId, Arc<Share>>>,
     target_connections: Arc<Share>,
     requests: Arc<Share>,
+    buffers: OnceLock<Arc<Buffers>>,
 }
 
 impl RuleShares {
+    /// The rule's access to the node's buffers.
+    pub(crate) fn buffers(&self, of_node: &Buffers) -> &Arc<Buffers> {
+        self.buffers.get_or_init(|| Arc::new(of_node.for_holder()))
+    }
+
     /// The rule's share of a budget, as the calling traffic thread sees it.
     pub(crate) fn of(&self, budget: NodeBudget) -> Arc<Share> {
         match budget {

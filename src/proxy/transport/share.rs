@@ -48,6 +48,13 @@ impl Share {
     }
 }
 
+impl Claim {
+    pub(crate) fn grow(&mut self, amount: usize) {
+        self.share.held.fetch_add(amount, Relaxed);
+        self.amount += amount;
+    }
+}
+
 impl Drop for Claim {
     fn drop(&mut self) {
         self.share.held.fetch_sub(self.amount, Relaxed);

@@ -162,7 +162,7 @@ async fn receive(
 
         // Reserve memory for the frame. If there is none, the next read waits for an empty queue.
         let bytes = frame.data_ref().map_or(0, Bytes::len);
-        let held = buffers.hold(bytes);
+        let held = buffers.hold_for_long(bytes);
         is_short = held.is_none();
 
         // Queue the frame for the client.

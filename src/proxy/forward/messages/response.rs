@@ -88,7 +88,7 @@ pub(crate) fn for_client(
 
     // Stream the body, with buffering if the rule asks for it.
     let ahead = attempt.route.payload.policy.buffering.response.map(|bytes| {
-        let buffers = attempt.worker.shedding.buffers.clone();
+        let buffers = attempt.worker.buffers_of(attempt.route).clone();
         Ahead { bytes, buffers }
     });
     let body = streamed(attempt, named, lease, ahead, exchange);

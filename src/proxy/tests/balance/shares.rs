@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use tradewind_rules::documents::document::rule_data_from_json;
 use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
 use crate::tests::test_proxy::{
-    Origin, Setup, TestProxy, eventually, field, forward, ok, read_until, silent, status,
+    Origin, Setup, TestProxy, eventually, field, forward, ok, read_until, silent, status, vast,
 };
 use crate::transport::buffers::Buffers;
 
@@ -110,6 +111,25 @@ fn requests_waiting_for_one_cache_fetch_leave_room_for_other_rules() {
 
         eventually("a share is used up", || !proxy.shown().contains("\"fair_share\"} 0"));
         assert_eq!(status(&proxy.get()), 200, "{budget}");
+    }
+}
+
+#[test]
+fn paused_downloads_leave_half_of_buffers_for_request_bodies() {
+    const BUDGET: usize = 4 << 20;
+    let files = Origin::start(vast);
+    let shedding = Arc::new(Shedding::beyond(100, Buffers::of(BUDGET)));
+    let setup = Setup { shedding: shedding.clone(), ..Setup::default() };
+    let mut proxy = TestProxy::set_up(forward(&[files.address]), setup);
+    put(&mut proxy, "files", &files, json!({ "buffering": { "response": "8MiB" } }));
+    let is_free = |bytes| shedding.buffers.hold(bytes).is_some();
+
+    let _paused = send(&proxy, "files");
+
+    eventually("the download is read ahead", || !is_free(BUDGET * 3 / 4));
+    for _ in 0..20 {
+        assert_eq!(status(&response_head(&mut send(&proxy, "files"))), 200);
+        assert!(is_free(BUDGET / 2));
     }
 }
 
