@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -88,6 +89,32 @@ fn hanging_target_or_auth_service_leaves_room_for_other_rules() {
             hanging.next();
         }
     }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn hanging_target_leaves_file_descriptors_for_other_rules() {
+    // Run in a process of its own, because other tests open and close descriptors.
+    const IS_ALONE: &str = "TRADEWIND_TEST_IS_ALONE";
+    if std::env::var_os(IS_ALONE).is_none() {
+        let mut alone = Command::new(std::env::current_exe().unwrap());
+        alone.args(["--exact", std::thread::current().name().unwrap()]).env(IS_ALONE, "1");
+        let output = String::from_utf8(alone.output().unwrap().stdout).unwrap();
+        assert!(output.contains(" 1 passed"), "{output}");
+        return;
+    }
+
+    let hanging = Origin::start(silent);
+    let healthy = Origin::start(ok);
+    let bounds = Bounds { descriptors: 900, ..Bounds::default() };
+    let mut proxy = TestProxy::within(forward(&[healthy.address]), bounds);
+    put(&mut proxy, "hanging", &hanging, json!({}));
+
+    let (_waiting, refusal) = fill(&proxy, "hanging", &hanging);
+
+    assert_eq!(status(&refusal), 503, "{refusal}");
+    assert!(refusal.contains("connections to targets"), "{refusal}");
+    assert_eq!(status(&proxy.get()), 200);
 }
 
 #[test]
