@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::exchange::{Exchange, grpc};
 use crate::transport::bodies::body::{BodyError, RequestBody};
-use crate::transport::bodies::replay::{PIECE_OVERHEAD, Replay};
+use crate::transport::bodies::replay::Replay;
 use crate::transport::buffers::BufferReservation;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
@@ -82,8 +82,7 @@ async fn receive(
         }
 
         // Stop when memory runs out, the buffer is full or the body is complete.
-        let data = frame.and_then(|frame| frame.ok()?.into_data().ok());
-        let is_out_of_memory = data.is_some_and(|data| !held.grow(data.len() + PIECE_OVERHEAD));
+        let is_out_of_memory = !held.grow(received.take_growth());
         if is_out_of_memory && !received.is_complete() {
             cuts::note(Cut::Buffering);
             break;

@@ -50,6 +50,20 @@ fn buffered_chunked_request_gets_content_length() {
 }
 
 #[test]
+fn body_in_many_small_chunks_is_buffered_completely() {
+    let origin = Origin::start(ok);
+    let mut rule = forward(&[origin.address]);
+    rule.buffering.request = Some(1 << 20);
+    let proxy = TestProxy::start(rule);
+
+    let (mut client, chunks) = (proxy.client(), "1\r\nx\r\n".repeat(3_000));
+    let head = "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n";
+    write!(client, "{head}{chunks}0\r\n\r\n").unwrap();
+
+    assert_eq!(field(&origin.next().1, "content-length"), Some("3000"));
+}
+
+#[test]
 fn response_buffering_releases_target_before_client_finishes() {
     const LENGTH: usize = 8 << 20;
     fn large(_: &str, stream: &mut TcpStream) -> bool {

@@ -10,7 +10,7 @@ use http_body::{Body, Frame};
 use tokio::sync::oneshot::{Receiver, Sender, channel};
 use tradewind_telemetry::counters::mirror::MirrorResult;
 
-use crate::transport::bodies::replay::{PIECE_OVERHEAD, Replay};
+use crate::transport::bodies::replay::Replay;
 use crate::transport::buffers::{BufferReservation, Buffers};
 
 /// A copy of a request body that is still being received.
@@ -46,24 +46,16 @@ impl BodyCopy {
 
     /// Adds a frame to the copy. Returns `None` if the copy is abandoned.
     pub(crate) fn add(mut self, frame: &Frame<Bytes>) -> Option<BodyCopy> {
-        let copy = match frame.data_ref() {
-            Some(data) => {
-                let bytes = data.len() + PIECE_OVERHEAD;
-                if !self.held.grow_for_long(bytes, self.is_one_of_many) {
-                    // Ignore a send error, which means that the mirror has stopped waiting.
-                    drop(self.result.send(Err(MirrorResult::Busy)));
-                    return None;
-                }
+        if !self.kept.add(frame) || self.result.is_closed() {
+            return None;
+        }
 
-                // Copy the bytes, because cloning the `Bytes` would keep the connection's whole
-                // buffer in memory.
-                Frame::data(Bytes::copy_from_slice(data))
-            }
-            None => Frame::trailers(frame.trailers_ref()?.clone()),
-        };
-
-        let is_kept = self.kept.keep::<()>(&Some(Ok(copy)));
-        (is_kept && !self.result.is_closed()).then_some(self)
+        if !self.held.grow_for_long(self.kept.take_growth(), self.is_one_of_many) {
+            // Ignore a send error, which means that the mirror has stopped waiting.
+            drop(self.result.send(Err(MirrorResult::Busy)));
+            return None;
+        }
+        Some(self)
     }
 
     /// Delivers the copy after the body has ended.
@@ -79,7 +71,7 @@ mod tests {
 
     #[test]
     fn slow_mirror_leaves_memory_for_other_mirrors() {
-        let (buffers, data) = (Arc::new(Buffers::of(1 << 20)), Bytes::from(vec![0; 10_000]));
+        let (buffers, data) = (Arc::new(Buffers::of(2 << 20)), Bytes::from(vec![0; 10_000]));
         let copy = |is_one_of_many| {
             let body = http_body_util::Full::new(data.clone());
             let (copy, result) = BodyCopy::of(&body, 1 << 20, is_one_of_many, &buffers).ok()?;

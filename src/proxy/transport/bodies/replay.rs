@@ -1,6 +1,7 @@
 //! The sent part of a request's body, kept so that it can be sent again.
 //!
-//! The size is bounded, and nothing is copied: the pieces share the memory into which they were read.
+//! The size is bounded. Large pieces share the memory into which they were read. Small ones are
+//! copied together, because each would keep a whole read buffer allocated.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +16,13 @@ use crate::transport::buffers::BufferReservation;
 #[derive(Clone)]
 pub(crate) struct Replay {
     pieces: VecDeque<Bytes>,
+    /// The small pieces that follow `pieces`.
+    joined: Vec<u8>,
     bytes: usize,
+    /// The memory of all pieces that were added to `pieces`.
+    allocated: usize,
+    /// The sum of the results of `take_growth`.
+    reported: usize,
     trailers: Option<HeaderMap>,
     /// Whether the replay includes the end of the body.
     whole: bool,
@@ -23,8 +30,8 @@ pub(crate) struct Replay {
     measured: bool,
     /// The maximum number of bytes to keep.
     most: usize,
-    /// The reservation for the kept bytes in the memory budget for buffered bodies.
-    _held: Option<Arc<BufferReservation>>,
+    /// The reservations for the kept bytes in the memory budget for buffered bodies.
+    held: Vec<Arc<BufferReservation>>,
 }
 
 impl Replay {
@@ -32,12 +39,15 @@ impl Replay {
     pub(crate) fn of(body: &impl Body) -> Replay {
         Replay {
             pieces: VecDeque::new(),
+            joined: Vec::new(),
             bytes: 0,
+            allocated: 0,
+            reported: 0,
             trailers: None,
             whole: false,
             measured: body.size_hint().exact().is_some(),
             most: BYTES_MAX,
-            _held: None,
+            held: Vec::new(),
         }
     }
 
@@ -47,42 +57,92 @@ impl Replay {
     }
 
     /// Attaches a memory reservation, which is released with the last clone of the replay.
-    pub(crate) fn holding(self, held: BufferReservation) -> Replay {
-        Replay { _held: Some(Arc::new(held)), ..self }
+    pub(crate) fn holding(mut self, held: BufferReservation) -> Replay {
+        self.held.push(Arc::new(held));
+        self
     }
 
-    /// Adds the next frame. Returns false if the replay now exceeds its limits, or the body has
+    /// Adds the next frame. Returns false if the replay now exceeds its limit, or the body has
     /// failed.
     pub(crate) fn keep<E>(&mut self, frame: &Option<Result<Frame<Bytes>, E>>) -> bool {
         match frame {
-            None => self.whole = true,
+            None => self.end(),
             Some(Err(_)) => return false,
-            Some(Ok(frame)) => match (frame.data_ref(), frame.trailers_ref()) {
-                (Some(data), _) => {
-                    self.bytes += data.len();
-                    self.pieces.push_back(data.clone());
-                }
-                (_, Some(trailers)) => {
-                    self.trailers = Some(trailers.clone());
-                    self.whole = true;
-                }
-                _ => {}
-            },
+            Some(Ok(frame)) => return self.add(frame),
+        }
+        self.bytes <= self.most
+    }
+
+    /// Adds the data or the trailers of a frame. Returns false if the replay now exceeds its limit.
+    pub(crate) fn add(&mut self, frame: &Frame<Bytes>) -> bool {
+        if let Some(trailers) = frame.trailers_ref() {
+            self.trailers = Some(trailers.clone());
+            self.end();
+        }
+        if let Some(data) = frame.data_ref() {
+            self.add_data(data);
+        }
+        self.bytes <= self.most
+    }
+
+    fn end(&mut self) {
+        self.whole = true;
+        // Finish the last piece, so that the clones of a complete body share it.
+        self.finish_joined();
+    }
+
+    fn add_data(&mut self, data: &Bytes) {
+        self.bytes += data.len();
+        if data.len() >= MIN_SHARED_BYTES {
+            self.finish_joined();
+            self.push(data.clone(), data.len() * READ_BUFFER_FACTOR);
+            return;
         }
 
-        self.bytes <= self.most && self.pieces.len() <= PIECES_MAX + self.most / PIECE_MIN
+        if self.joined.len() + data.len() > MAX_JOINED_BYTES {
+            self.finish_joined();
+        }
+        self.joined.extend_from_slice(data);
+    }
+
+    /// Turns the joined small pieces into one piece without spare capacity.
+    fn finish_joined(&mut self) {
+        if self.joined.is_empty() {
+            return;
+        }
+
+        let piece = std::mem::take(&mut self.joined).into_boxed_slice();
+        let allocated = piece.len();
+        self.push(piece.into(), allocated);
+    }
+
+    fn push(&mut self, piece: Bytes, allocated: usize) {
+        self.allocated += allocated + PIECE_OVERHEAD;
+        self.pieces.push_back(piece);
+    }
+
+    /// Returns by how many bytes the replay's memory has grown since the last call. This is the
+    /// amount to charge to a budget.
+    pub(crate) fn take_growth(&mut self) -> usize {
+        let growth = (self.allocated + self.joined.capacity()).saturating_sub(self.reported);
+        self.reported += growth;
+        growth
     }
 
     /// Appends the rest of an earlier replay.
     pub(crate) fn append(&mut self, mut rest: Replay) {
+        self.finish_joined();
         self.pieces.append(&mut rest.pieces);
+        self.joined = rest.joined;
         self.bytes += rest.bytes;
+        self.held.append(&mut rest.held);
         self.trailers = self.trailers.take().or(rest.trailers);
         self.whole |= rest.whole;
     }
 
     /// The next frame to be sent again.
     pub(crate) fn next(&mut self) -> Option<Frame<Bytes>> {
+        self.finish_joined();
         match self.pieces.pop_front() {
             Some(data) => {
                 self.bytes -= data.len();
@@ -98,7 +158,7 @@ impl Replay {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.pieces.is_empty() && self.trailers.is_none()
+        self.bytes == 0 && self.trailers.is_none()
     }
 
     /// Whether the body ends with this replay.
@@ -119,15 +179,18 @@ impl Replay {
 /// The default size limit of a replay. It equals the amount that h2 may buffer for a target that
 /// reads nothing.
 pub(crate) const BYTES_MAX: usize = 64 << 10;
-/// The memory that each kept piece takes in addition to its data.
-pub(crate) const PIECE_OVERHEAD: usize = 128;
 
-/// How many pieces any replay may keep, before the allowance for its size (see `PIECE_MIN`). The
-/// number is limited because each piece has a memory overhead.
-const PIECES_MAX: usize = 1 << 10;
-/// The smallest average piece size that a large replay allows for, in bytes. A replay keeps at most
-/// `PIECES_MAX + most / PIECE_MIN` pieces, where `most` is its size limit.
-const PIECE_MIN: usize = 1 << 10;
+/// The size from which a piece is kept without copying it. It is half of hyper's smallest read
+/// buffer.
+const MIN_SHARED_BYTES: usize = 4 << 10;
+/// The most bytes that are joined into one piece. It is the payload of one HTTP/2 frame (RFC 9113,
+/// section 4.2).
+const MAX_JOINED_BYTES: usize = 16 << 10;
+/// The memory that a shared piece keeps allocated, as a multiple of its length. `Bytes` does not
+/// tell the size of its buffer, but hyper makes each buffer up to twice as large as recent reads.
+const READ_BUFFER_FACTOR: usize = 2;
+/// The memory that each kept piece takes in addition to its data.
+const PIECE_OVERHEAD: usize = 128;
 
 #[cfg(test)]
 mod tests {
@@ -135,6 +198,7 @@ mod tests {
     use http_body_util::Full;
 
     use super::*;
+    use crate::transport::buffers::Buffers;
 
     type Sent = Option<Result<Frame<Bytes>, !>>;
 
@@ -170,15 +234,70 @@ mod tests {
     }
 
     #[test]
+    fn only_large_pieces_keep_their_read_buffer() {
+        for (length, is_copied) in [(MIN_SHARED_BYTES - 1, true), (MIN_SHARED_BYTES, false)] {
+            let buffer = Bytes::from(vec![0; 2 * MIN_SHARED_BYTES]);
+            let mut replay = Replay::of(&Full::new(Bytes::new()));
+
+            assert!(replay.keep::<!>(&Some(Ok(Frame::data(buffer.slice(..length))))));
+
+            assert_eq!(buffer.is_unique(), is_copied);
+            assert_eq!(
+                replay.take_growth(),
+                if is_copied { length } else { buffer.len() + PIECE_OVERHEAD }
+            );
+        }
+    }
+
+    #[test]
+    fn small_pieces_are_charged_about_their_size() {
+        let (mut replay, mut charged) = (Replay::up_to(&Full::new(Bytes::new()), 1 << 20), 0);
+
+        for _ in 0..20_000 {
+            assert!(replay.keep(&data(vec![0; 50])));
+            charged += replay.take_growth();
+        }
+
+        assert!((1_000_000..1_050_000).contains(&charged), "{charged}");
+    }
+
+    #[test]
+    fn mixed_pieces_replay_in_order() {
+        let (mut first, mut expected) = (Replay::of(&Full::new(Bytes::new())), Vec::new());
+        for (number, length) in
+            (0..).zip([1, 0, 5_000, 4_000, 4_000, 4_000, 4_000, 4_000, 9_000, 2])
+        {
+            assert!(first.keep(&data(vec![number; length])));
+            expected.extend(vec![number; length]);
+        }
+
+        let mut second = Replay::of(&Full::new(Bytes::new()));
+        assert!(second.keep(&first.next().map(Ok::<_, !>)) && !second.is_empty());
+        second.append(first);
+
+        assert!(all(second).0 == expected);
+    }
+
+    #[test]
+    fn appended_rest_stays_charged() {
+        let buffers = Arc::new(Buffers::of(10));
+        let empty = || Replay::of(&Full::new(Bytes::new()));
+        let mut sent = empty();
+
+        sent.append(empty().holding(buffers.hold(10).unwrap()));
+
+        assert!(buffers.hold(1).is_none());
+        drop(sent);
+        assert!(buffers.hold(1).is_some());
+    }
+
+    #[test]
     fn replay_buffer_is_bounded() {
         let empty = || Replay::of(&Full::new(Bytes::new()));
         let mut large = empty();
         assert!(large.keep(&data(vec![0; BYTES_MAX])) && !large.keep(&data(vec![0])));
         let mut many = empty();
-        assert!(
-            (0..PIECES_MAX + BYTES_MAX / PIECE_MIN).all(|_| many.keep(&data(vec![0])))
-                && !many.keep(&data(vec![0]))
-        );
+        assert!((0..BYTES_MAX).all(|_| many.keep(&data(vec![0]))) && !many.keep(&data(vec![0])));
         assert!(!empty().keep(&Some(Err::<Frame<Bytes>, _>("failed"))));
     }
 }

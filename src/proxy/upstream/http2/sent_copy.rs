@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame};
 
 use crate::transport::bodies::body::{BodyError, RequestBody};
-use crate::transport::bodies::replay::{self, PIECE_OVERHEAD, Replay};
+use crate::transport::bodies::replay::{self, Replay};
 use crate::transport::buffers::{BufferReservation, Buffers};
 
 /// The most that is kept of one body, in bytes. A GOAWAY crosses a stream within one round trip,
@@ -39,23 +39,20 @@ impl SentCopy {
         frame: &Option<Result<Frame<Bytes>, BodyError>>,
         is_being_read: impl FnOnce() -> bool,
     ) -> bool {
-        if self.replay.keep(frame) {
+        let has_room = self.replay.keep(frame);
+        let growth = self.replay.take_growth();
+        if has_room {
             return true;
         }
 
-        let length = match frame {
-            Some(Err(_)) => return false,
-            Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len),
-            None => 0,
-        };
-        if self.replay.bytes() > MAX_BYTES || is_being_read() {
+        if matches!(frame, Some(Err(_))) || self.replay.bytes() > MAX_BYTES || is_being_read() {
             return false;
         }
 
         if self.excess.is_none() {
             self.excess = self.buffers.as_ref().and_then(|buffers| buffers.hold(0));
         }
-        self.excess.as_mut().is_some_and(|it| it.grow_for_long(length + PIECE_OVERHEAD, false))
+        self.excess.as_mut().is_some_and(|it| it.grow_for_long(growth, false))
     }
 
     /// Returns the sent part. A large one is returned only if its stream `is_unread`.
@@ -97,9 +94,10 @@ mod tests {
     fn retry_copy_uses_at_most_half_of_budget() {
         let budget = 1 << 20;
 
-        let charged = kept_bytes(budget, false) - replay::BYTES_MAX;
+        // A large piece is charged twice its length, for the buffer into which it was read.
+        let charged = 2 * (kept_bytes(budget, false) - replay::BYTES_MAX);
 
-        assert!((budget / 2 - PIECE_BYTES..=budget / 2).contains(&charged), "{charged}");
+        assert!((budget / 2 - 2 * PIECE_BYTES..=budget / 2).contains(&charged), "{charged}");
     }
 
     #[test]
