@@ -12,6 +12,7 @@ use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::exchange::shedding::Shedding;
 use tradewind_proxy::listener::quic::sockets::Http3Sockets;
 use tradewind_proxy::listener::threads::ProxyConfig;
+use tradewind_proxy::phases::auth::state::AuthState;
 use tradewind_proxy::routes::auth_sources::AuthSources;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::routes::table::RoutesState;
@@ -108,15 +109,15 @@ impl DataPlane {
         })
     }
 
-    /// Builds the configuration of the traffic threads. Also starts the memory watch and the cache
-    /// upkeep, which end when the returned sender is dropped.
+    /// Builds the configuration of the traffic threads. Also starts the memory watch and the upkeep
+    /// of the caches, which end when the returned sender is dropped.
     pub(super) fn proxy(
         &self,
         options: &NodeOptions,
         (sockets, http3): (Sockets, Option<Http3Sockets>),
         clock: Clock,
     ) -> Result<(ProxyConfig, watch::Sender<()>), NodeError> {
-        // Start the cache upkeep and the memory watch.
+        // Start the upkeep of the caches, and the memory watch.
         let (served, last_served) = watch::channel(());
         let ceilings = options.traffic.ceilings;
         background::spawn(cache_upkeep::run(
@@ -125,6 +126,8 @@ impl DataPlane {
             clock,
             last_served.clone(),
         ));
+        let logins = Arc::<AuthState>::default();
+        background::spawn(logins.clone().run_upkeep(clock, last_served.clone()));
         background::spawn(ceilings.watch_memory(self.shedding.clone(), clock, last_served));
 
         let target_tls = options.traffic.target_tls()?;
@@ -155,7 +158,7 @@ impl DataPlane {
             routes: self.published.clone(),
             challenges: Arc::default(),
             limiter: Arc::default(),
-            logins: Arc::default(),
+            logins,
             metrics: self.requests.clone(),
             access_log: options.access_log.clone(),
             tracer,

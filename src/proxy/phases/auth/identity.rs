@@ -8,10 +8,21 @@ use http::header::{HeaderMap, HeaderName, HeaderValue, TRAILER};
 use tradewind_rules::filters::header_spelling::is_read_as;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 
+use super::results::AuthResult;
 use crate::transport::fields::headers;
 
 /// The headers that one authentication method adds to the target's request.
 pub(super) type Identity = Vec<(HeaderName, HeaderValue)>;
+
+/// The memory that a shared header value allocates in addition to its bytes.
+const VALUE_OVERHEAD: usize = 48;
+
+impl AuthResult for Identity {
+    fn heap_bytes(&self) -> usize {
+        let values: usize = self.iter().map(|(_, value)| value.len() + VALUE_OVERHEAD).sum();
+        self.capacity() * size_of::<(HeaderName, HeaderValue)>() + values
+    }
+}
 
 /// Removes the client's own values of the headers that authentication sets on the host. A header
 /// that carries the rule's own token stays until `remove_tokens`.

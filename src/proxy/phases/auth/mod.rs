@@ -23,7 +23,7 @@ mod results;
 mod service_cookies;
 mod service_request;
 mod shared_caches;
-pub(crate) mod state;
+pub mod state;
 mod token_source;
 pub mod users_file;
 

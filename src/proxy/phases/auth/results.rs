@@ -9,13 +9,26 @@ use tradewind_model::moment::Moment;
 
 use crate::sharded::{SHARDS, Sharded};
 
-/// The maximum number of results in one cache.
-const MAX_RESULTS: usize = 16_384;
-const SHARD_RESULTS: usize = MAX_RESULTS / SHARDS;
+/// The memory of one cache, in bytes.
+const MAX_BYTES: usize = 16 << 20;
+const SHARD_BYTES: usize = MAX_BYTES / SHARDS;
 
 /// A cache for one kind of authentication result. Each entry has an expiry time.
 #[derive(Debug, Default)]
-pub(super) struct AuthCache<T>(Sharded<HashMap<AuthCacheKey, (Moment, T)>>);
+pub(super) struct AuthCache<T>(Sharded<Shard<T>>);
+
+#[derive(Debug, Default)]
+struct Shard<T> {
+    results: HashMap<AuthCacheKey, (Moment, T)>,
+    // Invariant: the sum of `entry_bytes` over `results`, and at most `SHARD_BYTES`.
+    bytes: usize,
+}
+
+/// A result that an `AuthCache` can hold.
+pub(super) trait AuthResult: Clone {
+    /// The memory that the result has allocated.
+    fn heap_bytes(&self) -> usize;
+}
 
 /// A digest of everything that a result depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -25,17 +38,17 @@ pub(super) struct AuthCacheKey([u8; 32]);
 #[derive(Clone)]
 pub(super) struct KeyDigest(blake3::Hasher);
 
-impl<T: Clone> AuthCache<T> {
+impl<T: AuthResult> AuthCache<T> {
     /// The result under this key, unless it has expired.
     pub(super) fn get(&self, key: &AuthCacheKey, now: Moment) -> Option<T> {
-        let results = self.0.lock(key.0[0]);
-        results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
+        let shard = self.0.lock(key.0[0]);
+        shard.results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
     }
 
     /// Extends the lifetime of a result. Returns `false` if it is missing or has expired.
     pub(super) fn renew(&self, key: &AuthCacheKey, now: Moment, lifetime: Duration) -> bool {
-        let mut results = self.0.lock(key.0[0]);
-        let Some((until, _)) = results.get_mut(key).filter(|(until, _)| *until > now) else {
+        let mut shard = self.0.lock(key.0[0]);
+        let Some((until, _)) = shard.results.get_mut(key).filter(|(until, _)| *until > now) else {
             return false;
         };
 
@@ -43,19 +56,65 @@ impl<T: Clone> AuthCache<T> {
         true
     }
 
+    /// Stores a result, unless it would take more than a quarter of its shard.
     pub(super) fn insert(&self, key: AuthCacheKey, result: T, now: Moment, lifetime: Duration) {
-        let mut results = self.0.lock(key.0[0]);
-        if results.len() >= SHARD_RESULTS {
-            results.retain(|_, (until, _)| *until > now);
+        let mut shard = self.0.lock(key.0[0]);
+        if let Some((_, replaced)) = shard.results.remove(&key) {
+            shard.bytes -= entry_bytes(&replaced);
+        }
+
+        let bytes = entry_bytes(&result);
+        if bytes > SHARD_BYTES / 4 {
+            return;
+        }
+
+        if shard.bytes + bytes > SHARD_BYTES {
+            shard.sweep(now);
             // Clear a shard that is still nearly full, or the next insertions would soon scan it
             // again.
-            if results.len() > SHARD_RESULTS / 4 * 3 {
-                results.clear();
+            if shard.bytes > SHARD_BYTES / 4 * 3 {
+                shard.results = HashMap::new();
+                shard.bytes = 0;
             }
         }
 
-        results.insert(key, (now + lifetime, result));
+        shard.bytes += bytes;
+        shard.results.insert(key, (now + lifetime, result));
     }
+
+    /// Frees the results that have expired.
+    pub(super) fn sweep(&self, now: Moment) {
+        for mut shard in self.0.each() {
+            shard.sweep(now);
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        self.0.each().map(|shard| shard.bytes).sum()
+    }
+}
+
+impl<T: AuthResult> Shard<T> {
+    fn sweep(&mut self, now: Moment) {
+        for (_, (_, expired)) in self.results.extract_if(|_, (until, _)| *until <= now) {
+            self.bytes -= entry_bytes(&expired);
+        }
+        self.results.shrink_to_fit();
+    }
+}
+
+/// The outcome of a password check, for which only the presence of the key matters.
+impl AuthResult for () {
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+}
+
+/// The memory of a stored result. Its slot counts three times, because a hash table that has just
+/// grown is less than half full.
+fn entry_bytes<T: AuthResult>(result: &T) -> usize {
+    3 * size_of::<(AuthCacheKey, (Moment, T))>() + result.heap_bytes()
 }
 
 impl KeyDigest {
@@ -95,6 +154,13 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_mins(1);
 
+    /// A result of this size.
+    impl AuthResult for usize {
+        fn heap_bytes(&self) -> usize {
+            *self
+        }
+    }
+
     fn key(value: &impl Hash) -> AuthCacheKey {
         let mut digest = KeyDigest::new(&[7; 32]);
         digest.add(value);
@@ -111,8 +177,8 @@ mod tests {
     #[test]
     fn cached_auth_result_expires() {
         let results = AuthCache::default();
-        results.insert(key(&1), true, Moment::START, MINUTE);
-        assert_eq!(results.get(&key(&1), Moment::START + MINUTE / 2), Some(true));
+        results.insert(key(&1), 7_usize, Moment::START, MINUTE);
+        assert_eq!(results.get(&key(&1), Moment::START + MINUTE / 2), Some(7));
         assert_eq!(results.get(&key(&1), Moment::START + MINUTE), None);
         assert_eq!(results.get(&key(&2), Moment::START), None);
     }
@@ -128,19 +194,45 @@ mod tests {
 
     #[test]
     fn full_auth_cache_evicts_expired_results_first() {
-        let results = AuthCache::default();
+        let (results, size) = (AuthCache::default(), 1_000_usize);
         let later = Moment::START + MINUTE;
-        results.insert(key(&"lasting"), true, Moment::START, MINUTE * 5);
+        results.insert(key(&"lasting"), size, Moment::START, MINUTE * 5);
         let mut same_shard =
             (0..).map(|number| key(&number)).filter(|it| it.0[0] == key(&"lasting").0[0]);
-        for key in same_shard.by_ref().take(SHARD_RESULTS - 1) {
-            results.insert(key, true, Moment::START, MINUTE);
+        for key in same_shard.by_ref().take(SHARD_BYTES / entry_bytes(&size) - 1) {
+            results.insert(key, size, Moment::START, MINUTE);
         }
-        results.insert(same_shard.next().unwrap(), true, later, MINUTE);
-        assert_eq!(results.get(&key(&"lasting"), later), Some(true));
-        for number in 0..MAX_RESULTS * 2 {
-            results.insert(key(&number), true, later, MINUTE);
+
+        results.insert(same_shard.next().unwrap(), size, later, MINUTE);
+
+        assert_eq!(results.get(&key(&"lasting"), later), Some(size));
+        assert_eq!(results.bytes(), 2 * entry_bytes(&size));
+    }
+
+    #[test]
+    fn auth_cache_is_limited_by_bytes() {
+        let (results, size) = (AuthCache::default(), 8_000_usize);
+
+        for number in 0..8_000 {
+            results.insert(key(&number), size, Moment::START, MINUTE);
+            assert!(results.get(&key(&number), Moment::START).is_some());
         }
-        assert!(results.0.each().map(|shard| shard.len()).sum::<usize>() <= MAX_RESULTS);
+
+        let count: usize = results.0.each().map(|shard| shard.results.len()).sum();
+        assert!(count * size <= MAX_BYTES, "{count}");
+        assert_eq!(results.bytes(), count * entry_bytes(&size));
+    }
+
+    #[test]
+    fn oversized_result_is_not_stored_and_removes_its_predecessor() {
+        let results = AuthCache::default();
+        let largest = SHARD_BYTES / 4 - entry_bytes(&0_usize);
+        results.insert(key(&1), largest, Moment::START, MINUTE);
+        assert_eq!(results.get(&key(&1), Moment::START), Some(largest));
+
+        results.insert(key(&1), largest + 1, Moment::START, MINUTE);
+
+        assert_eq!(results.get(&key(&1), Moment::START), None);
+        assert_eq!(results.bytes(), 0);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::login::User;
+use tradewind_model::moment::Moment;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
 
@@ -102,6 +103,12 @@ impl PasswordChecker {
             Some(false) => Err(failure),
             None => Err(AuthFailure::TooManyChecks),
         }
+    }
+
+    /// Frees the results that have expired.
+    pub(crate) fn sweep(&self, now: Moment) {
+        self.right.sweep(now);
+        self.wrong.sweep(now);
     }
 
     fn requester(&self, exchange: &Exchange, name: &str) -> Requester {
