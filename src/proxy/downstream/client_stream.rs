@@ -3,12 +3,12 @@
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Buf, BufMut, Bytes};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
@@ -68,6 +68,23 @@ impl<T: AsyncRead + Unpin> ClientStream<T> {
         }
 
         Poll::Ready(Ok(!self.unread.is_empty()))
+    }
+}
+
+impl<T: TunnelEnd> ClientStream<T> {
+    /// Whether the client has closed or reset the connection while nothing reads the body of its
+    /// request. A body that is being read is left to its reader, which finds the end by itself.
+    ///
+    /// This makes no system call, because Tokio records a close even behind unread bytes.
+    pub(super) fn is_abandoned(&self) -> bool {
+        if self.activity.has_body_reader() {
+            return false;
+        }
+        let Some(socket) = self.inner.carrier() else { return false };
+
+        let readiness = pin!(socket.ready(Interest::READABLE));
+        let readiness = readiness.poll(&mut Context::from_waker(Waker::noop()));
+        matches!(readiness, Poll::Ready(Ok(state)) if state.is_read_closed())
     }
 }
 

@@ -8,17 +8,16 @@
 //! URI type refuses characters that some clients send. In these cases hyper receives a read error.
 //! The bytes are pushed back into the stream, and `head_buffer` reads the head.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::fmt::{self, Display, Formatter};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use memchr::{memchr, memchr_iter};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tradewind_platform::delegate_writes;
 
 use crate::downstream::client_stream::ClientStream;
 use crate::transport::activity::ConnectionActivity;
@@ -26,7 +25,8 @@ use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
 
 /// A connection whose request heads are inspected while hyper reads them.
 pub(crate) struct HeadInspector<'a, T> {
-    inner: ClientStream<T>,
+    /// The stream is shared with the connection's task, which checks whether the client has left.
+    inner: &'a RefCell<ClientStream<T>>,
     scan: HeadScan,
     activity: &'a ConnectionActivity,
     /// Receives the reason when the inspector stops hyper from reading.
@@ -59,15 +59,11 @@ enum Stopped {
 
 impl<'a, T> HeadInspector<'a, T> {
     pub(crate) fn new(
-        inner: ClientStream<T>,
+        inner: &'a RefCell<ClientStream<T>>,
         activity: &'a ConnectionActivity,
         stopped: &'a Cell<Option<io::Error>>,
     ) -> HeadInspector<'a, T> {
         HeadInspector { inner, scan: HeadScan::default(), activity, stopped }
-    }
-
-    pub(crate) fn into_inner(self) -> ClientStream<T> {
-        self.inner
     }
 }
 
@@ -193,7 +189,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for HeadInspector<'_, T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+        ready!(Pin::new(&mut *self.inner.borrow_mut()).poll_read(cx, buffer))?;
 
         let Some(request) = self.activity.expected_request() else { return Poll::Ready(Ok(())) };
         let read = &buffer.filled()[before..];
@@ -202,13 +198,41 @@ impl<T: AsyncRead + Unpin> AsyncRead for HeadInspector<'_, T> {
         };
 
         // Push the bytes back, because hyper ignores the buffer after an error.
-        self.inner.unread(Bytes::copy_from_slice(read));
+        self.inner.borrow_mut().unread(Bytes::copy_from_slice(read));
         self.stopped.set(Some(reason));
         Poll::Ready(Err(ErrorKind::Other.into()))
     }
 }
 
-delegate_writes!([T: AsyncWrite + Unpin] HeadInspector<'_, T>, inner);
+impl<T: AsyncWrite + Unpin> AsyncWrite for HeadInspector<'_, T> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *self.inner.borrow_mut()).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *self.inner.borrow_mut()).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.borrow().is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.inner.borrow_mut()).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.inner.borrow_mut()).poll_shutdown(cx)
+    }
+}
 
 impl Display for Stopped {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {

@@ -4,14 +4,14 @@
 //! reads heads that hyper cannot read by itself, and closes the connection when the node drains. It
 //! hands the connection on if it becomes a tunnel or turns out to speak HTTP/2.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use http::Request;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
@@ -162,12 +162,15 @@ where
     // Hand the stream to hyper.
     stream.set_shuts_down(client.is_secured());
     let stopped = Cell::new(None);
-    let stream = HeadInspector::new(stream, &client.activity, &stopped);
-    let mut serving = builder(state.fields_max).serve_connection(TokioIo::new(stream), requests);
+    let stream = RefCell::new(stream);
+    let io = TokioIo::new(HeadInspector::new(&stream, &client.activity, &stopped));
+    let mut serving = builder(state.fields_max).serve_connection(io, requests);
+    let is_abandoned = || stream.borrow().is_abandoned();
 
     // Run hyper until it ends, while watching for a drain and for timeouts.
     let ended = loop {
-        let driven = drive(&client.activity, &waiting, |cx| serving.poll_without_shutdown(cx));
+        let driven =
+            drive(&client.activity, &waiting, is_abandoned, |cx| serving.poll_without_shutdown(cx));
         tokio::select! {
             biased;
             ended = driven => break ended,
@@ -181,14 +184,16 @@ where
             }
             () = &mut *check => match service.liveness() {
                 ClientLiveness::Late => return ConnectionStep::Close,
+                // hyper does not read the socket while it holds bytes of a further request.
+                _ if waiting.is_pending() && is_abandoned() => break None,
                 ClientLiveness::Active { check_at } => check.reset(check_at),
                 ClientLiveness::Idle { close_at } if client.activity.is_idle() => {
                     check.reset(close_at);
-                    let stream = take_stream(serving.into_parts());
+                    let stream = take_stream(serving.into_parts().read_buf, stream);
                     return next_when_idle(stream, &client.activity, close_at, state.closing);
                 }
                 ClientLiveness::Idle { close_at } if close_at <= Instant::now() => {
-                    return ConnectionStep::Shutdown(take_stream(serving.into_parts()));
+                    return ConnectionStep::Shutdown(take_stream(serving.into_parts().read_buf, stream));
                 }
                 ClientLiveness::Idle { close_at } => {
                     let check_at = Instant::now() + service.pipeline.worker.bounds.rest;
@@ -200,29 +205,30 @@ where
 
     // Take the tunnel before any early return. Left in `client`, it would keep `client` alive.
     let tunnel = client.take_tunnel();
+    let Some(ended) = ended else { return ConnectionStep::Close };
     if let Some(why) = stopped.take() {
-        let stream = take_stream(serving.into_parts());
+        let stream = take_stream(serving.into_parts().read_buf, stream);
         return Box::pin(next_when_stopped(why, stream, service)).await;
     }
 
     // Stop polling hyper after an error, because it might make a truncated body look complete.
     if let Err(error) = ended {
-        let stream = take_stream(serving.into_parts());
+        let stream = take_stream(serving.into_parts().read_buf, stream);
         return next_after_error(&error, stream, service, state.closing);
     }
 
     // Run the tunnel, if a response has turned the connection into one.
     if let Some(tunnel) = tunnel {
-        let parts = serving.into_parts();
-        let mut stream = parts.io.into_inner().into_inner();
+        let unread = serving.into_parts().read_buf;
+        let mut stream = stream.into_inner();
         stream.set_shuts_down(true);
-        Box::pin(async move { tunnel.carry(&mut stream, parts.read_buf).await }).await;
+        Box::pin(async move { tunnel.carry(&mut stream, unread).await }).await;
         return ConnectionStep::Close;
     }
 
     // Let hyper finish, and linger if the client may still be sending.
     let complete = Pin::new(&mut serving).await.is_ok();
-    let stream = take_stream(serving.into_parts());
+    let stream = take_stream(serving.into_parts().read_buf, stream);
     if complete && (stream.has_unread() || client.activity.may_send_on()) {
         return ConnectionStep::Linger(stream);
     }
@@ -328,26 +334,31 @@ where
     false
 }
 
-/// Polls hyper's connection until it ends.
+/// Polls hyper's connection until it ends. Returns `None` if the client has abandoned a waiting
+/// request, which hyper cannot notice behind an unread body.
 ///
 /// Forwards several pieces of a request body before it yields. Once it yields, other connections
 /// evict this connection's data from the processor's cache.
 fn drive<T>(
     activity: &ConnectionActivity,
     waiting: &WaitingRequest<impl Future + Unpin>,
+    is_abandoned: impl Fn() -> bool,
     mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
-) -> impl Future<Output = T> {
+) -> impl Future<Output = Option<T>> {
     poll_fn(move |_| {
+        if waiting.resumes_with_body() && is_abandoned() {
+            return Poll::Ready(None);
+        }
         ready!(waiting.poll_alone());
 
         let cx = &mut Context::from_waker(&waiting.hyper_waker);
         for _ in 1..PIECES_PER_TURN {
             let polled = poll(cx);
             if polled.is_ready() || !activity.is_reading_on() {
-                return polled;
+                return polled.map(Some);
             }
         }
-        poll(cx)
+        poll(cx).map(Some)
     })
 }
 
@@ -405,9 +416,8 @@ async fn shut_down<T: AsyncWrite + Unpin>(stream: &mut ClientStream<T>) {
 }
 
 /// Takes the connection back from hyper, with the bytes that hyper has read and not parsed.
-fn take_stream<T, S>(parts: http1::Parts<TokioIo<HeadInspector<'_, T>>, S>) -> ClientStream<T> {
-    let mut stream = parts.io.into_inner().into_inner();
-    let mut unread = parts.read_buf;
+fn take_stream<T>(mut unread: Bytes, stream: RefCell<ClientStream<T>>) -> ClientStream<T> {
+    let mut stream = stream.into_inner();
 
     // Skip the empty line that some clients send after a body. It is not part of the next head (RFC
     // 9112, section 2.2).

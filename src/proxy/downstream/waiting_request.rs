@@ -18,19 +18,26 @@ pub(super) struct WaitingRequest<F: Future> {
     request: RefCell<Option<F>>,
     /// The response to the current request, until hyper takes it.
     response: Cell<Option<F::Output>>,
-    /// Whether the request can be polled without hyper: hyper waits for the response, and the
-    /// request has no body.
-    is_independent: Cell<bool>,
+    wait: Cell<Wait>,
     signal: Arc<Signal>,
     /// The waker with which hyper is polled. It wakes `signal`.
     pub(super) hyper_waker: Waker,
 }
 
+/// Which kind of request hyper is waiting for.
+#[derive(Clone, Copy, PartialEq)]
+enum Wait {
+    Nothing,
+    /// The request can be polled without hyper.
+    WithoutBody,
+    WithBody,
+}
+
 /// The response future that hyper polls. Dropping it cancels the request.
 pub(super) struct ResponseFuture<'w, F: Future> {
     waiting: &'w WaitingRequest<F>,
-    /// Whether the request has a body, which arrives only while hyper is polled.
-    has_body: bool,
+    /// Tells whether the request has a body, which arrives only while hyper is polled.
+    wait: Wait,
 }
 
 /// Wakes the connection's task, and records that hyper has something to do.
@@ -46,7 +53,7 @@ impl<F: Future + Unpin> WaitingRequest<F> {
         WaitingRequest {
             request: RefCell::new(None),
             response: Cell::new(None),
-            is_independent: Cell::new(false),
+            wait: Cell::new(Wait::Nothing),
             hyper_waker: Waker::from(signal.clone()),
             signal,
         }
@@ -55,15 +62,27 @@ impl<F: Future + Unpin> WaitingRequest<F> {
     /// Stores the next request, and returns the future for hyper.
     pub(super) fn begin(&self, request: F, has_body: bool) -> ResponseFuture<'_, F> {
         *self.request.borrow_mut() = Some(request);
-        ResponseFuture { waiting: self, has_body }
+        let wait = if has_body { Wait::WithBody } else { Wait::WithoutBody };
+        ResponseFuture { waiting: self, wait }
+    }
+
+    /// Whether a request is waiting for its response.
+    pub(super) fn is_pending(&self) -> bool {
+        self.wait.get() != Wait::Nothing
+    }
+
+    /// Whether a request with a body is waiting, and something other than the socket or the body
+    /// has woken the task. The request may be about to reach a target.
+    pub(super) fn resumes_with_body(&self) -> bool {
+        self.wait.get() == Wait::WithBody && !self.signal.is_woken.load(Relaxed)
     }
 
     /// Polls only the request if hyper was not woken. Returns `Ready` if the caller has to poll
     /// hyper, for which it must use `hyper_waker`.
     pub(super) fn poll_alone(&self) -> Poll<()> {
-        if self.is_independent.get() && !self.signal.is_woken.load(Relaxed) {
+        if self.wait.get() == Wait::WithoutBody && !self.signal.is_woken.load(Relaxed) {
             self.response.set(Some(ready!(self.poll_request())));
-            self.is_independent.set(false);
+            self.wait.set(Wait::Nothing);
         }
         self.signal.is_woken.store(false, Relaxed);
         Poll::Ready(())
@@ -82,14 +101,14 @@ impl<F: Future + Unpin> Future for ResponseFuture<'_, F> {
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<F::Output> {
         let waiting = self.waiting;
         let polled = waiting.response.take().map_or_else(|| waiting.poll_request(), Poll::Ready);
-        waiting.is_independent.set(polled.is_pending() && !self.has_body);
+        waiting.wait.set(if polled.is_pending() { self.wait } else { Wait::Nothing });
         polled
     }
 }
 
 impl<F: Future> Drop for ResponseFuture<'_, F> {
     fn drop(&mut self) {
-        self.waiting.is_independent.set(false);
+        self.waiting.wait.set(Wait::Nothing);
         *self.waiting.request.borrow_mut() = None;
         self.waiting.response.take();
     }

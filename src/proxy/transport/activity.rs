@@ -222,6 +222,11 @@ impl ConnectionActivity {
         body.as_ref().is_some_and(|progress| !progress.is_complete())
     }
 
+    /// Whether the last request's body is being buffered or sent to a target, in HTTP/1.1.
+    pub(crate) fn has_body_reader(&self) -> bool {
+        self.body.borrow().as_ref().is_some_and(|progress| progress.has_reader.get())
+    }
+
     /// Whether all requests are complete, including their bodies.
     pub(crate) fn is_idle(&self) -> bool {
         let body_read = || self.body.borrow().as_ref().is_some_and(|body| body.is_complete());

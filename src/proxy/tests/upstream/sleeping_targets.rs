@@ -1,15 +1,17 @@
 //! `waitForTarget`.
 
 use std::io::Write;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use socket2::{Domain, Socket, Type};
 use tradewind_model::ids::RuleId;
 
 use super::health_checks::rule;
+use crate::exchange::bounds::Bounds;
 use crate::routes::active::RuleStats;
 use crate::tests::relays::health::{checks, start_prober};
 use crate::tests::relays::requests::{address, first, node, relay};
@@ -58,6 +60,66 @@ fn stats(proxy: &TestProxy) -> Arc<RuleStats> {
 
 pub(crate) fn until_waiting(proxy: &TestProxy, count: u16) {
     eventually("so many requests wait", || stats(proxy).waiting.load(Relaxed) == count);
+}
+
+/// Sends requests that each end with bytes which hyper leaves unread while the request waits.
+fn send_with_unread_rest(proxy: &TestProxy, rests: &[&str]) -> Vec<TcpStream> {
+    let send = |rest: &&str| {
+        let mut client = proxy.client();
+        client.write_all(format!("POST /order HTTP/1.1\r\nhost: a\r\n{rest}").as_bytes()).unwrap();
+        client
+    };
+    rests.iter().map(send).collect()
+}
+
+const UNREAD_BODIES: [&str; 3] = [
+    "transfer-encoding: chunked\r\n\r\n5\r\norder\r\n0\r\n\r\n",
+    "content-length: 100000\r\n\r\norder",
+    "content-length: 5\r\n\r\norder\r\n",
+];
+
+#[test]
+fn wait_ends_when_client_leaves_behind_unread_bytes() {
+    let (_socket, target) = sleeping_server();
+    let proxy = TestProxy::start(rule(&waiting_for(target)));
+    let rests = [&UNREAD_BODIES[..], &["\r\nGET /next"]].concat();
+
+    let closing = send_with_unread_rest(&proxy, &rests);
+    let half_closing = send_with_unread_rest(&proxy, &rests);
+    let resetting = send_with_unread_rest(&proxy, &rests);
+    until_waiting(&proxy, 12);
+
+    drop(closing);
+    until_waiting(&proxy, 8);
+    for client in &half_closing {
+        client.shutdown(Shutdown::Write).unwrap();
+    }
+    until_waiting(&proxy, 4);
+    for client in resetting {
+        rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO)).unwrap();
+    }
+    until_waiting(&proxy, 0);
+}
+
+#[test]
+fn abandoned_upload_is_not_delivered_when_target_starts() {
+    let (socket, target) = sleeping_server();
+    // The periodic check of the connections comes too late for this test.
+    let never = Duration::from_hours(1);
+    let bounds = Bounds { rest: never, head: never, ..Bounds::default() };
+    let proxy = TestProxy::within(rule(&waiting_for(target)), bounds);
+    let leaving = send_with_unread_rest(&proxy, &UNREAD_BODIES);
+    until_waiting(&proxy, 3);
+
+    drop(leaving);
+    let mut staying = post(&proxy);
+    socket.listen(128).unwrap();
+    let origin = Origin::at(socket.into(), echo);
+
+    assert!(read_all(&mut staying).ends_with("order"));
+    until_waiting(&proxy, 0);
+    assert!(origin.next().1.starts_with("POST / "));
+    assert!(origin.is_left_alone());
 }
 
 #[test]

@@ -73,6 +73,9 @@ pub(crate) struct BodyProgress {
     whole: Cell<bool>,
     ended: Cell<Option<Moment>>,
     waiting: Cell<bool>,
+    /// Whether the body is being buffered or sent. It is false while the request waits for its
+    /// first or its next attempt.
+    pub(crate) has_reader: Cell<bool>,
     /// Why the body ended before it was complete.
     failure: Cell<Option<RequestFailure>>,
     /// Wakes the task that waits for the response, if a different task sends the body.
@@ -149,6 +152,7 @@ impl BodyProgress {
             whole: Cell::new(false),
             ended: Cell::new(None),
             waiting: Cell::new(false),
+            has_reader: Cell::new(false),
             failure: Cell::new(None),
             waker: Cell::new(None),
             may_pile_up: Cell::new(false),
@@ -276,6 +280,7 @@ impl RequestBody {
 
     /// Rewinds the body for a retry. `sent` is the part that was already sent.
     pub(crate) fn repeated(mut self, mut sent: Replay) -> RequestBody {
+        self.progress.has_reader.set(false);
         if let Some(unsent) = self.replay.take() {
             sent.append(*unsent);
         }
@@ -293,6 +298,7 @@ impl RequestBody {
 
     /// Creates a body from the result of `copy`, to send it again.
     pub(crate) fn again(copy: Replay, progress: &Rc<BodyProgress>) -> RequestBody {
+        progress.has_reader.set(false);
         RequestBody { replay: Some(Box::new(copy)), ..RequestBody::empty(progress) }
     }
 
@@ -382,6 +388,7 @@ impl Body for RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let body = self.get_mut();
+        body.progress.has_reader.set(true);
         if body.progress.stall.clear() {
             body.progress.wake();
         }
