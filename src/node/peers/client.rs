@@ -39,6 +39,7 @@ use tradewind_model::reports::summary::TrafficSummary;
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::rate_limit::{BucketLevel, UsageReport};
 use tradewind_platform::http_client::client::{HttpClient, HttpClientOptions, HttpError};
+use tradewind_platform::http_client::whole_body;
 use tradewind_proto::error::WireError;
 use tradewind_replication::effects::{PullWhat, Pulled};
 use tradewind_replication::times::TIMES;
@@ -485,9 +486,7 @@ fn sent_at(response: &Response<Body>) -> Instant {
 }
 
 pub(super) async fn read_body(response: Response<Body>, most: usize) -> Result<Bytes, PeerError> {
-    let limited = http_body_util::Limited::new(response.into_body(), most);
-    let gathered = limited.collect().await.map_err(|_| PeerError::Unreadable("body"))?;
-    Ok(gathered.to_bytes())
+    whole_body::read(response.into_body(), most).await.map_err(|_| PeerError::Unreadable("body"))
 }
 
 pub(super) async fn within<T>(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::header::LOCATION;
 use http::uri::Scheme;
 use http::{Method, Request, Response, Uri};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::Connect;
@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tower::BoxError;
 
 use super::dialer::HttpDialer;
+use super::whole_body;
 
 /// An HTTP client. Its clones share their connections.
 #[derive(Clone)]
@@ -72,8 +73,8 @@ impl<C: Connect + Clone + Send + Sync + 'static> HttpClient<C> {
     ) -> Result<Response<Bytes>, HttpError> {
         let call = async {
             let (head, body) = self.follow(request).await?.into_parts();
-            let body = Limited::new(body, max_bytes).collect().await.map_err(HttpError::Failed)?;
-            Ok(Response::from_parts(head, body.to_bytes()))
+            let body = whole_body::read(body, max_bytes).await.map_err(HttpError::Failed)?;
+            Ok(Response::from_parts(head, body))
         };
         timeout(self.options.timeout, call).await.map_err(|_| HttpError::Timeout)?
     }

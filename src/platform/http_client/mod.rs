@@ -7,6 +7,7 @@ pub mod client;
 pub mod dialer;
 pub mod service_url;
 pub mod stream;
+pub mod whole_body;
 
 #[cfg(test)]
 mod tests;
