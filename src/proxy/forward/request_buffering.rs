@@ -45,7 +45,8 @@ pub(crate) async fn buffer_body(
     // Do not buffer a request with `Expect`, unless the rule asks for it. Its client withholds the
     // body until a target asks for it.
     let waits = asked.is_none() && exchange.parts.headers.contains_key(EXPECT);
-    let held = match exchange.worker.shedding.buffers.hold(0) {
+    let route = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
+    let held = match exchange.worker.buffers_of(route).hold(0) {
         Some(held) if !is_stream && !waits => held,
         _ => return Ok(body),
     };

@@ -27,9 +27,6 @@ use crate::transport::bodies::body_copy::{BodyCopy, CopiedBody};
 /// The maximum number of concurrent copies that a rule receives from one node, unless the rule has
 /// `limits.maxInFlight`.
 const COPIES_PER_RULE: u32 = 256;
-/// The most running copies that a rule may have and still use the node's last free buffer memory
-/// for their bodies.
-const FEW_COPIES: usize = 8;
 /// The maximum number of concurrent copies at a node. Each copy occupies a connection.
 const COPIES_PER_NODE: usize = 2_048;
 /// The time limit of a mirrored request. It has no client that could disconnect, so nothing else
@@ -122,12 +119,8 @@ impl RequestCopy {
                 parts.headers.remove(TRANSFER_ENCODING);
             }
             (Some(original_body), Some(limit)) => {
-                let (copy, copied) = BodyCopy::of(
-                    original_body,
-                    limit,
-                    running.at_rule() > FEW_COPIES,
-                    original.worker.buffers_of(&route),
-                )?;
+                let buffers = original.worker.buffers_of(&route);
+                let (copy, copied) = BodyCopy::of(original_body, limit, buffers)?;
                 original.body_copies.push(copy);
                 body = Some(copied);
             }

@@ -47,7 +47,7 @@ impl Buffers {
     /// stays free.
     pub(crate) fn hold_for_long(self: &Arc<Self>, bytes: usize) -> Option<BufferReservation> {
         let mut held = self.empty_reservation();
-        held.grow_for_long(bytes, false).then_some(held)
+        held.grow_for_long(bytes).then_some(held)
     }
 
     fn empty_reservation(self: &Arc<Self>) -> BufferReservation {
@@ -67,11 +67,9 @@ impl BufferReservation {
         self.grow_leaving(bytes, 0)
     }
 
-    /// Reserves `bytes` more within the limit of `hold_for_long`. A caller with many reservations
-    /// (`has_many`) may use only three quarters of that limit.
-    pub(crate) fn grow_for_long(&mut self, bytes: usize, has_many: bool) -> bool {
-        let total = self.buffers.total;
-        self.grow_leaving(bytes, total / 2 + if has_many { total / 8 } else { 0 })
+    /// Reserves `bytes` more within the limit of `hold_for_long`.
+    pub(crate) fn grow_for_long(&mut self, bytes: usize) -> bool {
+        self.grow_leaving(bytes, self.buffers.total / 2)
     }
 
     /// Reserves `bytes` more, within the holder's share of the budget without `reserve`.

@@ -17,8 +17,6 @@ use crate::transport::buffers::{BufferReservation, Buffers};
 pub(crate) struct BodyCopy {
     kept: Replay,
     held: BufferReservation,
-    /// Whether the mirror has many other copies outstanding, as a slow mirror does.
-    is_one_of_many: bool,
     result: Sender<Result<Replay, MirrorResult>>,
 }
 
@@ -31,7 +29,6 @@ impl BodyCopy {
     pub(crate) fn of(
         body: &impl Body,
         limit: u64,
-        is_one_of_many: bool,
         buffers: &Arc<Buffers>,
     ) -> Result<(BodyCopy, CopiedBody), MirrorResult> {
         if body.size_hint().lower() > limit {
@@ -41,7 +38,7 @@ impl BodyCopy {
         let held = buffers.hold_for_long(0).ok_or(MirrorResult::Busy)?;
         let kept = Replay::up_to(body, usize::try_from(limit).unwrap_or(usize::MAX));
         let (result, copied) = channel();
-        Ok((BodyCopy { kept, held, is_one_of_many, result }, copied))
+        Ok((BodyCopy { kept, held, result }, copied))
     }
 
     /// Adds a frame to the copy. Returns `None` if the copy is abandoned.
@@ -50,7 +47,7 @@ impl BodyCopy {
             return None;
         }
 
-        if !self.held.grow_for_long(self.kept.take_growth(), self.is_one_of_many) {
+        if !self.held.grow_for_long(self.kept.take_growth()) {
             // Ignore a send error, which means that the mirror has stopped waiting.
             drop(self.result.send(Err(MirrorResult::Busy)));
             return None;
@@ -71,13 +68,15 @@ mod tests {
 
     #[test]
     fn slow_mirror_leaves_memory_for_other_mirrors() {
-        let (buffers, data) = (Arc::new(Buffers::of(2 << 20)), Bytes::from(vec![0; 10_000]));
-        let copy = |is_one_of_many| {
+        let node = Buffers::of(2 << 20);
+        let [slow, other] = [(); 2].map(|()| Arc::new(node.for_holder()));
+        let data = Bytes::from(vec![0; 10_000]);
+        let copy = |buffers: &Arc<Buffers>| {
             let body = http_body_util::Full::new(data.clone());
-            let (copy, result) = BodyCopy::of(&body, 1 << 20, is_one_of_many, &buffers).ok()?;
+            let (copy, result) = BodyCopy::of(&body, 1 << 20, buffers).ok()?;
             Some((copy.add(&Frame::data(data.clone()))?, result))
         };
-        let stuck: Vec<_> = std::iter::from_fn(|| copy(true)).collect();
-        assert!(stuck.len() > 30 && copy(false).is_some());
+        let stuck: Vec<_> = std::iter::from_fn(|| copy(&slow)).collect();
+        assert!(stuck.len() > 30 && copy(&other).is_some());
     }
 }

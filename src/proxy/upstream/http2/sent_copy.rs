@@ -52,7 +52,7 @@ impl SentCopy {
         if self.excess.is_none() {
             self.excess = self.buffers.as_ref().and_then(|buffers| buffers.hold(0));
         }
-        self.excess.as_mut().is_some_and(|it| it.grow_for_long(growth, false))
+        self.excess.as_mut().is_some_and(|it| it.grow_for_long(growth))
     }
 
     /// Returns the sent part. A large one is returned only if its stream `is_unread`.
