@@ -107,7 +107,7 @@ impl Hedging<'_> {
             *index != first
                 && other.counts_in(set)
                 && other.last_resort.is_none()
-                && !other.is_at_capacity
+                && !other.is_at_capacity()
                 && levels.is_none_or(|levels| levels.of_target[*index] == levels.of_target[first])
                 && other.cell.region() == cell.region()
                 && is_nearby(other.cell.net_ms(), cell.net_ms())

@@ -32,8 +32,8 @@
 //!    chooses the name first and then the replica. For a choice by load, its usable replicas share its weight.
 //!
 //! Targets at their `capacity` are skipped in steps 3 to 5. If the whole set is full, the request
-//! overflows to a later priority (`choose/capacity.rs`). The node's availability zone is a locality
-//! of its own (`choose/zones.rs`).
+//! overflows to other sets or a later priority (`choose/capacity.rs`). The node's availability zone
+//! is a locality of its own (`choose/zones.rs`).
 //!
 //! If a rule has more than 32 targets, most choices sample only eight of them, but at least two
 //! from each locality ([`Shortlist`]).

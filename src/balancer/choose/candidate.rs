@@ -41,9 +41,11 @@ pub struct Candidate<'a> {
     /// Whether the hash policy skips the target while it has far more than its share of the
     /// requests (`balance.boundedLoad`).
     pub has_load_bound: bool,
-    /// Whether the target's open requests have reached its `capacity`. The replicas of a host name
-    /// all have the same value.
-    pub is_at_capacity: bool,
+    /// The target's open requests divided by its `capacity`, or 0 if it has none. The replicas of a
+    /// host name all have the same value.
+    pub usage: f32,
+    /// Whether the target's set is a named group, which keeps its share while targets are full.
+    pub is_in_named_group: bool,
 }
 
 /// Which targets are preferred to a target of last resort. The narrowest scope sorts first.
@@ -72,7 +74,8 @@ impl<'a> Candidate<'a> {
             down: false,
             last_resort: None,
             has_load_bound: false,
-            is_at_capacity: false,
+            usage: 0.0,
+            is_in_named_group: false,
         }
     }
 
@@ -94,6 +97,11 @@ impl<'a> Candidate<'a> {
     pub fn is_out_of_service(&self) -> bool {
         let after_every_pause = Moment::from_nanos(u64::MAX / 2);
         matches!(self.availability(after_every_pause), Availability::Down | Availability::HalfOpen)
+    }
+
+    /// Whether the target's open requests have reached its `capacity`.
+    pub(crate) fn is_at_capacity(&self) -> bool {
+        self.usage >= 1.0
     }
 
     /// Whether the target has a weight and belongs to `set`. `None` matches every set.

@@ -1,9 +1,12 @@
 //! Sends requests elsewhere while their targets are at their `capacity`.
 //!
-//! A request first gets its priority and its set as if no target had a capacity, so a canary
-//! receives no overflow. It then goes to a target of that set that has room. If there is none, the
-//! same steps are repeated for each later priority. The limit is soft: if no target has room, the
-//! request stays with its first set.
+//! A request first gets its priority and its set as if no target had a capacity. If that set is
+//! full and is not a named group, the request may go to any target outside the named groups, so a
+//! named canary receives no overflow. If those are full too, the same steps are repeated for each
+//! later priority.
+//!
+//! The limit is soft. If none of these targets has room, the request goes to the one with the
+//! fewest open requests for its capacity.
 
 use rand::{Rng, RngExt};
 use tradewind_model::rule::sets::SetNumber;
@@ -15,25 +18,33 @@ use super::narrow::BalanceChoice;
 use super::sets::Turn;
 use crate::state::selector::Selector;
 
-/// The choice at a later priority, with the request's set and turn there.
-pub(super) type Overflow<'a> = (BalanceChoice<'a>, Option<SetNumber>, Option<Turn>);
+/// The targets of one priority that may take a request whose set is full.
+pub(super) struct Overflow<'a> {
+    pub(super) choice: BalanceChoice<'a>,
+    pub(super) set: Option<SetNumber>,
+    pub(super) turn: Option<Turn>,
+    pub(super) members: Targets,
+}
 
 impl<'a> BalanceChoice<'a> {
-    /// Removes the full targets from `members` and returns them, unless no other member has room.
+    /// Removes the full targets from `members` and returns them. If no member has room, the least
+    /// overloaded ones stay.
     pub(super) fn skip_full(&self, members: &mut Targets) -> Vec<usize> {
-        let full: Vec<usize> = members.iter().copied().filter(|at| self.is_full(*at)).collect();
-        if full.is_empty() || !members.iter().any(|at| self.has_room(*at)) {
+        if !members.iter().any(|at| self.is_full(*at)) {
             return Vec::new();
         }
 
-        members.retain(|at| !self.is_full(*at));
-        full
+        let least = self.least_overload(members);
+        let skipped = members.iter().copied().filter(|at| self.overload(*at) > least).collect();
+        members.retain(|at| self.overload(*at) <= least);
+        skipped
     }
 
-    /// Finds a later priority that has room, if the request's `set` is full.
+    /// Finds other targets for a request whose `set` is full. Returns `None` if it is not full.
     pub(super) fn overflow(
         &self,
-        set: Option<SetNumber>,
+        (set, turn): (Option<SetNumber>, Option<Turn>),
+        may_use_standby: bool,
         selector: &Selector,
         rng: &mut impl Rng,
     ) -> Option<Overflow<'a>> {
@@ -41,30 +52,49 @@ impl<'a> BalanceChoice<'a> {
             return None;
         }
         let members = self.members_in_use(set);
-        if members.iter().any(|at| self.has_room(*at))
-            || !members.iter().any(|at| self.is_full(*at))
-        {
+        if self.any_has_room(&members) || !members.iter().any(|at| self.is_full(*at)) {
             return None;
         }
 
-        let mut later = self.next_priority()?;
-        loop {
+        // Go through the priorities until one has room. Of equally overloaded ones, the first wins.
+        let mut best = self.clone().into_overflow(set, turn);
+        let mut last = self.clone();
+        while may_use_standby
+            && !self.any_has_room(&best.members)
+            && let Some(later) = last.next_priority()
+        {
             // Draw the turn at random. If it advanced the rotation, it would distort the shares of
             // the first priority.
             let (set, turn) = later.select_set(Some(rng.random()), selector, rng);
-            if later.members_in_use(set).iter().any(|at| later.has_room(*at)) {
-                return Some((later, set, turn));
+            let next = later.clone().into_overflow(set, turn);
+            if self.least_overload(&next.members) < self.least_overload(&best.members) {
+                best = next;
             }
-            later = later.next_priority()?;
+            last = later;
         }
+        Some(best)
     }
 
-    /// The same choice among the targets of the next priority that has any room.
+    /// Offers the targets of `set`. If they have no room and no group name, it offers all targets
+    /// without a group name.
+    fn into_overflow(self, set: Option<SetNumber>, turn: Option<Turn>) -> Overflow<'a> {
+        let is_ungrouped = |at: &usize| !self.candidates[*at].is_in_named_group;
+
+        let mut members = self.members_in_use(set);
+        if set.is_some() && !self.any_has_room(&members) && members.iter().all(is_ungrouped) {
+            members = self.in_use.iter().copied().filter(is_ungrouped).collect();
+            let best = self.best(&members).unwrap_or(Fitness::Down);
+            self.skip_last_resorts(&mut members, best, LastResortScope::Set);
+        }
+        Overflow { choice: self, set, turn, members }
+    }
+
+    /// The same choice among the targets of the next priority that has a usable target.
     fn next_priority(&self) -> Option<BalanceChoice<'a>> {
         let rank = |at: usize| self.level(at).rank();
         let last = self.in_use.iter().copied().map(rank).max()?;
-        let with_room = self.members(None).filter(|at| self.has_room(*at));
-        let next = with_room.map(rank).filter(|next| *next > last).min()?;
+        let usable = self.members(None).filter(|at| self.takes_overflow(*at));
+        let next = usable.map(rank).filter(|next| *next > last).min()?;
 
         let mut in_use: Targets = self.members(None).filter(|at| rank(*at) == next).collect();
         self.skip_last_resorts(&mut in_use, Fitness::Open, LastResortScope::Priority);
@@ -75,14 +105,33 @@ impl<'a> BalanceChoice<'a> {
     /// stays, unless the rule bounds the load.
     fn is_full(&self, index: usize) -> bool {
         let candidate = &self.candidates[index];
-        candidate.is_at_capacity && (candidate.has_load_bound || self.criteria.hash_key().is_none())
+        candidate.is_at_capacity()
+            && (candidate.has_load_bound || self.criteria.hash_key().is_none())
     }
 
-    /// Whether a target can take a request that others have no room for. That includes the trial
+    /// The usage of a full target, or 0 if it is not full.
+    fn overload(&self, index: usize) -> f32 {
+        if self.is_full(index) { self.candidates[index].usage } else { 0.0 }
+    }
+
+    /// The least overload of the `targets` that take overflow, or infinity if none does.
+    fn least_overload(&self, targets: &[usize]) -> f32 {
+        let usable = targets.iter().filter(|at| self.takes_overflow(**at));
+        usable.map(|at| self.overload(*at)).fold(f32::INFINITY, f32::min)
+    }
+
+    fn any_has_room(&self, targets: &[usize]) -> bool {
+        targets.iter().any(|at| self.has_room(*at))
+    }
+
+    pub(super) fn has_room(&self, index: usize) -> bool {
+        self.takes_overflow(index) && !self.is_full(index)
+    }
+
+    /// Whether a target is fit for a request that others have no room for. That includes the trial
     /// after an ejection, because a standby gets no other requests that could end it.
-    fn has_room(&self, index: usize) -> bool {
+    fn takes_overflow(&self, index: usize) -> bool {
         matches!(self.fitness[index], Fitness::Open | Fitness::Full | Fitness::DueForTrial)
             && !self.level(index).leaving
-            && !self.is_full(index)
     }
 }

@@ -95,8 +95,17 @@ impl<'a> BalanceChoice<'a> {
 
     /// Narrows the choice to the targets of `set` in the region steps that are in use.
     pub(crate) fn narrow(&self, set: Option<SetNumber>, stays_near: bool) -> Eligible<'a> {
+        self.narrow_among(self.members_in_use(set), set, stays_near)
+    }
+
+    /// Like `narrow`, for `members` that may include targets to which `set` overflows.
+    pub(super) fn narrow_among(
+        &self,
+        mut members: Targets,
+        set: Option<SetNumber>,
+        stays_near: bool,
+    ) -> Eligible<'a> {
         let BalanceChoice { candidates, now, .. } = *self;
-        let mut members = self.members_in_use(set);
         let at_capacity = self.skip_full(&mut members);
         let best = self.best(&members).unwrap_or(Fitness::Down);
 

@@ -9,6 +9,7 @@ use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::sets::SetNumber;
 
 pub use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
+use super::capacity::Overflow;
 use super::eligible::FEW_TARGETS;
 use super::levels::Levels;
 use super::narrow::BalanceChoice;
@@ -75,14 +76,13 @@ pub fn pick(
     }
 
     // A new sticky client does not overflow to a standby, which its next request would leave again.
-    let may_overflow = steering.levels.is_some() && !steering.is_sticky;
-    let overflow = if may_overflow { choice.overflow(set, selector, rng) } else { None };
-    let (choice, set, turn) = match &overflow {
-        Some((later, set, turn)) => (later, *set, *turn),
-        None => (&choice, set, turn),
+    let is_sticky = steering.is_sticky;
+    let chosen = match choice.overflow((set, turn), !is_sticky, selector, rng) {
+        None => choice.narrow(set, is_sticky).by_policy(criteria, turn, selector, rng),
+        Some(Overflow { choice, set, turn, members }) => {
+            choice.narrow_among(members, set, is_sticky).by_policy(criteria, turn, selector, rng)
+        }
     };
-
-    let chosen = choice.narrow(set, steering.is_sticky).by_policy(criteria, turn, selector, rng);
     chosen.map_or(Picked::NoneReady(NoneReady::AllTried), Picked::Target)
 }
 

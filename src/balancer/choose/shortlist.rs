@@ -83,7 +83,7 @@ impl Shortlist {
             // Only a full scan can find a substitute for a hanging target whose turn it is, or for
             // a locality whose sampled targets are all full.
             let choice = choice.filter(|it| {
-                it.fitness[..] != [Fitness::Hanging] && !has_full_locality(&sample, selector)
+                it.fitness[..] != [Fitness::Hanging] && !has_full_locality(it, selector)
             });
             let eligible = choice.map(|choice| Eligible {
                 prefers_zone: Some(listed.zone_preferred_in.contains(&sample[0].set)),
@@ -98,8 +98,7 @@ impl Shortlist {
         let all: SmallVec<_, FEW_TARGETS> = (0..count).map(candidate).collect();
         if is_stale {
             // List the full targets too, because they soon have room again.
-            let idle =
-                Vec::from_iter(all.iter().map(|it| Candidate { is_at_capacity: false, ..*it }));
+            let idle = Vec::from_iter(all.iter().map(|it| Candidate { usage: 0.0, ..*it }));
             if let Ok(choice) = BalanceChoice::new(criteria, steering.levels, &idle, &[], now) {
                 self.0.store(Some(Arc::new(ShortlistedTargets::of(&choice, selector, now))));
             }
@@ -232,15 +231,17 @@ impl ShortlistedTargets {
     }
 }
 
-/// Whether all the targets that were sampled from one locality are at their capacity.
-fn has_full_locality(sample: &[Candidate<'_>], selector: &Selector) -> bool {
+/// Whether the sampled targets of one locality lack room, and one is at its capacity.
+fn has_full_locality(choice: &BalanceChoice<'_>, selector: &Selector) -> bool {
+    let sample = choice.candidates;
     let is_own_zone = |it: &Candidate<'_>| selector.locate(it.cell, None).is_own_zone;
     let has_room_beside = |full: &Candidate<'_>| {
-        let mut with_room = sample.iter().filter(|it| !it.is_at_capacity);
+        let mut with_room =
+            (0..sample.len()).filter(|at| choice.has_room(*at)).map(|at| &sample[at]);
         with_room
             .any(|it| it.cell.shares_locality(full.cell) && is_own_zone(it) == is_own_zone(full))
     };
-    sample.iter().any(|it| it.is_at_capacity && !has_room_beside(it))
+    sample.iter().any(|it| it.is_at_capacity() && !has_room_beside(it))
 }
 
 /// How many targets are sampled in total. At least two are sampled from each locality.

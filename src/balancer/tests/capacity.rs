@@ -13,7 +13,8 @@ const POLICIES: [Balance; 4] =
 struct Server {
     level: Level,
     set: u16,
-    is_full: bool,
+    is_named: bool,
+    usage: f32,
     is_down: bool,
     was_ejected: bool,
 }
@@ -21,13 +22,18 @@ struct Server {
 const FREE: Server = Server {
     level: Level { leaving: false, priority: 0, step: 0 },
     set: 0,
-    is_full: false,
+    is_named: false,
+    usage: 0.0,
     is_down: false,
     was_ejected: false,
 };
-const FULL: Server = Server { is_full: true, ..FREE };
+const FULL: Server = Server { usage: 1.0, ..FREE };
 
 impl Server {
+    fn is_full(&self) -> bool {
+        self.usage >= 1.0
+    }
+
     fn priority(self, priority: u8) -> Server {
         Server { level: Level { priority, ..self.level }, ..self }
     }
@@ -55,7 +61,8 @@ fn counts(balance: &Balance, servers: &[Server], requests: Requests<'_>) -> Vec<
         identity: at as u64,
         down: servers[at].is_down,
         has_load_bound: requests.has_load_bound,
-        is_at_capacity: servers[at].is_full,
+        usage: servers[at].usage,
+        is_in_named_group: servers[at].is_named,
         ..Candidate::new(&cells[at])
     };
     let steering = Steering { levels: Some(&levels), is_sticky: requests.is_sticky, set: None };
@@ -119,9 +126,9 @@ fn request_stays_if_no_usable_target_has_room() {
 }
 
 #[test]
-fn canary_receives_no_overflow() {
+fn named_canary_receives_no_overflow() {
     let stable = Server { set: 1, ..FULL };
-    let canary = Server { set: 2, ..FREE };
+    let canary = Server { set: 2, is_named: true, ..FREE };
     let standby = Server { set: 1, ..FREE }.priority(1);
 
     let servers = [stable, stable, stable, canary, standby];
@@ -129,6 +136,35 @@ fn canary_receives_no_overflow() {
 
     assert!((48..=52).contains(&counts[3]), "{counts:?}");
     assert_eq!(counts[4], 200 - counts[3]);
+}
+
+#[test]
+fn full_target_overflows_to_other_weight_before_standby() {
+    let (small, large) = (Server { set: 1, ..FULL }, Server { set: 2, ..FREE });
+
+    assert_counts(&[small, large], &[0, 200]);
+    assert_counts(&[small, large, Server { set: 1, ..FREE }.priority(1)], &[0, 200, 0]);
+    assert_counts(&[small, small.priority(1), large.priority(1)], &[0, 0, 200]);
+}
+
+#[test]
+fn full_named_group_keeps_its_share() {
+    let servers = [Server { set: 1, is_named: true, ..FULL }, Server { set: 2, ..FREE }];
+
+    let counts = counts(&Balance::Latency, &servers, Requests::default());
+
+    assert!((98..=102).contains(&counts[0]), "{counts:?}");
+}
+
+#[test]
+fn least_overloaded_target_takes_request_if_all_are_full() {
+    let [more, less] = [1.5, 1.2].map(|usage| Server { usage, ..FREE });
+
+    assert_counts(&[more, less], &[0, 200]);
+    assert_counts(&[Server { set: 1, ..more }, Server { set: 2, ..less }], &[0, 200]);
+    assert_counts(&[more, less.priority(1)], &[0, 200]);
+    assert_counts(&[less, more.priority(1)], &[200, 0]);
+    assert_counts(&[more, Server { is_down: true, ..less }], &[200, 0]);
 }
 
 #[test]
@@ -174,7 +210,7 @@ fn any_server() -> impl Strategy<Value = Server> {
     (0..3u8, 0..2u8, any::<bool>(), prop::bool::weighted(0.2)).prop_map(
         |(priority, step, is_full, is_down)| {
             let level = Level { priority, step, leaving: false };
-            Server { level, set: 0, is_full, is_down, ..FREE }
+            Server { level, usage: u8::from(is_full).into(), is_down, ..FREE }
         },
     )
 }
@@ -186,14 +222,14 @@ proptest! {
         balance in prop::sample::select(POLICIES.to_vec()),
     ) {
         let up = servers.iter().filter(|server| !server.is_down);
-        let with_room = up.clone().filter(|server| !server.is_full).map(|it| it.level).min();
+        let with_room = up.clone().filter(|server| !server.is_full()).map(|it| it.level).min();
         let expected = with_room.or(up.map(|it| it.level).min());
 
         let counts = counts(&balance, &servers, Requests::default());
 
         for (server, _) in servers.iter().zip(counts).filter(|(_, count)| *count > 0) {
             prop_assert_eq!(Some(server.level), expected);
-            prop_assert_eq!(server.is_full, with_room.is_none());
+            prop_assert_eq!(server.is_full(), with_room.is_none());
         }
     }
 }

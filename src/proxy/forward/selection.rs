@@ -189,8 +189,7 @@ pub(super) fn pick_target(
             let occupancy = Occupancy::of(upstreams);
             let candidate = |index: usize| Candidate {
                 has_load_bound: rule.policy.has_bounded_load,
-                is_at_capacity: occupancy.is_full(index),
-                ..upstreams.candidate(index, &cells)
+                ..occupancy.complete(index, upstreams.candidate(index, &cells))
             };
             let candidates = (upstreams.len(), candidate);
 
@@ -320,10 +319,8 @@ fn criteria<'r>(rule: &'r ActiveRule, exchange: &Exchange) -> Criteria<'r> {
 fn with_candidates<T>(rule: &ActiveRule, choose: impl FnOnce(&[Candidate<'_>]) -> T) -> T {
     let cells = rule.cells();
     let occupancy = Occupancy::of(&rule.upstreams);
-    let candidate = |(index, upstream)| Candidate {
-        is_at_capacity: occupancy.is_full(index),
-        ..Upstream::candidate(upstream, &cells)
-    };
+    let candidate =
+        |(index, upstream)| occupancy.complete(index, Upstream::candidate(upstream, &cells));
     choose(&rule.upstreams.iter().enumerate().map(candidate).collect::<Vec<_>>())
 }
 

@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::num::NonZeroU32;
 use std::ops::Range;
 
+use tradewind_balancer::pick::Candidate;
+
 use crate::routes::active::Upstreams;
 
 /// Reads the load of a rule's targets for one choice.
@@ -22,9 +24,20 @@ impl<'r> Occupancy<'r> {
         Occupancy { upstreams, capacities, last_name: Cell::default() }
     }
 
-    /// Whether the target of the upstream at `index` has reached its capacity.
+    /// Completes the `candidate` of the upstream at `index` with what decides about overflow.
     #[inline]
-    pub(crate) fn is_full(&self, index: usize) -> bool {
+    pub(crate) fn complete<'c>(&self, index: usize, mut candidate: Candidate<'c>) -> Candidate<'c> {
+        if let Some(capacity) = self.capacities.get(index)
+            && let Some(steering) = self.upstreams.steering()
+        {
+            candidate.usage = capacity.map_or(0.0, |it| self.open(index) as f32 / it.get() as f32);
+            candidate.is_in_named_group = steering.in_named_group[index];
+        }
+        candidate
+    }
+
+    /// Whether the target of the upstream at `index` has reached its capacity.
+    fn is_full(&self, index: usize) -> bool {
         let capacity = self.capacities.get(index).copied().flatten();
         capacity.is_some_and(|capacity| self.open(index) >= capacity.get())
     }

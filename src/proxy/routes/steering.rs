@@ -21,6 +21,8 @@ pub(crate) struct RuleSteering {
     pub(crate) levels: Option<Levels>,
     /// The capacity of each target. Empty if no target has one.
     pub(crate) capacities: Box<[Option<NonZeroU32>]>,
+    /// For each target, whether it has a `group`. Empty if no target has a capacity.
+    pub(crate) in_named_group: Box<[bool]>,
     /// For each target, whether it has a zone other than the node's. Empty if the node or all
     /// targets have none.
     pub(crate) in_other_zone: Box<[bool]>,
@@ -48,7 +50,9 @@ impl RuleSteering {
         }
 
         let mut capacities = Box::default();
+        let mut in_named_group = Box::default();
         if has_capacities {
+            in_named_group = targets.iter().map(|target| target.group.is_some()).collect();
             capacities = targets.iter().map(|target| target.capacity).collect();
         }
         let mut in_other_zone = Box::default();
@@ -66,7 +70,14 @@ impl RuleSteering {
             )),
         });
         let levels = Levels::new(rule, &placed);
-        Some(RuleSteering { placed: placed.into(), levels, capacities, in_other_zone, sticky })
+        Some(RuleSteering {
+            placed: placed.into(),
+            levels,
+            capacities,
+            in_named_group,
+            in_other_zone,
+            sticky,
+        })
     }
 
     /// Expands the steering from targets to their replicas. `targets` has the target index of each
@@ -75,6 +86,7 @@ impl RuleSteering {
         RuleSteering {
             placed: for_replicas(&self.placed, targets),
             capacities: for_replicas(&self.capacities, targets),
+            in_named_group: for_replicas(&self.in_named_group, targets),
             in_other_zone: for_replicas(&self.in_other_zone, targets),
             levels: self.levels.map(|levels| levels.of_replicas(targets)),
             sticky: self.sticky,
