@@ -7,8 +7,12 @@
 //!
 //! The limit is soft. If none of these targets has room, the request goes to the one with the
 //! fewest open requests for its capacity.
+//!
+//! A hanging target has no room. A few of the requests that pass it over test it, because a standby
+//! gets no other requests that could end its hang.
 
 use rand::{Rng, RngExt};
+use tradewind_model::rule::Balance;
 use tradewind_model::rule::sets::SetNumber;
 
 use super::candidate::LastResortScope;
@@ -18,12 +22,56 @@ use super::narrow::BalanceChoice;
 use super::sets::Turn;
 use crate::state::selector::Selector;
 
-/// The targets of one priority that may take a request whose set is full.
+/// Where a request goes whose set is full.
 pub(super) struct Overflow<'a> {
-    pub(super) choice: BalanceChoice<'a>,
-    pub(super) set: Option<SetNumber>,
-    pub(super) turn: Option<Turn>,
-    pub(super) members: Targets,
+    best: PriorityOffer<'a>,
+    /// The targets that were passed over only because they hang.
+    hanging: Targets,
+}
+
+/// The targets of one priority that may take a request whose set is full.
+struct PriorityOffer<'a> {
+    choice: BalanceChoice<'a>,
+    set: Option<SetNumber>,
+    turn: Option<Turn>,
+    members: Targets,
+}
+
+impl Overflow<'_> {
+    /// Chooses the target: by the rule's policy, or a hanging one that is due for a test.
+    pub(super) fn choose(
+        self,
+        stays_near: bool,
+        selector: &Selector,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let PriorityOffer { choice, set, turn, members } = self.best;
+        let eligible = choice.narrow_among(members, set, stays_near);
+
+        if !eligible.is_retry && !self.hanging.is_empty() {
+            // The latency policy fills the exploration budget by itself.
+            if *choice.criteria.balance != Balance::Latency {
+                selector.earn(choice.now);
+            }
+            if let Some(explored) = eligible.explore_hang(self.hanging.into_iter(), selector) {
+                return Some(explored);
+            }
+        }
+
+        eligible.by_policy(choice.criteria, turn, selector, rng)
+    }
+}
+
+impl PriorityOffer<'_> {
+    /// The members that hang but are not full, unless another member has room. The policy then
+    /// tests them.
+    fn passed_over(&self) -> Targets {
+        let PriorityOffer { choice, members, .. } = self;
+        if choice.any_has_room(members) {
+            return Targets::new();
+        }
+        members.iter().copied().filter(|at| choice.would_have_room(*at)).collect()
+    }
 }
 
 impl<'a> BalanceChoice<'a> {
@@ -57,7 +105,8 @@ impl<'a> BalanceChoice<'a> {
         }
 
         // Go through the priorities until one has room. Of equally overloaded ones, the first wins.
-        let mut best = self.clone().into_overflow(set, turn);
+        let mut best = self.clone().into_offer(set, turn);
+        let mut hanging = best.passed_over();
         let mut last = self.clone();
         while may_use_standby
             && !self.any_has_room(&best.members)
@@ -66,18 +115,19 @@ impl<'a> BalanceChoice<'a> {
             // Draw the turn at random. If it advanced the rotation, it would distort the shares of
             // the first priority.
             let (set, turn) = later.select_set(Some(rng.random()), selector, rng);
-            let next = later.clone().into_overflow(set, turn);
+            let next = later.clone().into_offer(set, turn);
+            hanging.extend(next.passed_over());
             if self.least_overload(&next.members) < self.least_overload(&best.members) {
                 best = next;
             }
             last = later;
         }
-        Some(best)
+        Some(Overflow { best, hanging })
     }
 
     /// Offers the targets of `set`. If they have no room and no group name, it offers all targets
     /// without a group name.
-    fn into_overflow(self, set: Option<SetNumber>, turn: Option<Turn>) -> Overflow<'a> {
+    fn into_offer(self, set: Option<SetNumber>, turn: Option<Turn>) -> PriorityOffer<'a> {
         let is_ungrouped = |at: &usize| !self.candidates[*at].is_in_named_group;
 
         let mut members = self.members_in_use(set);
@@ -86,14 +136,15 @@ impl<'a> BalanceChoice<'a> {
             let best = self.best(&members).unwrap_or(Fitness::Down);
             self.skip_last_resorts(&mut members, best, LastResortScope::Set);
         }
-        Overflow { choice: self, set, turn, members }
+        PriorityOffer { choice: self, set, turn, members }
     }
 
-    /// The same choice among the targets of the next priority that has a usable target.
+    /// The same choice among the targets of the next priority that has a target to use or to test.
     fn next_priority(&self) -> Option<BalanceChoice<'a>> {
         let rank = |at: usize| self.level(at).rank();
         let last = self.in_use.iter().copied().map(rank).max()?;
-        let usable = self.members(None).filter(|at| self.takes_overflow(*at));
+        let usable =
+            self.members(None).filter(|at| self.takes_overflow(*at) || self.would_have_room(*at));
         let next = usable.map(rank).filter(|next| *next > last).min()?;
 
         let mut in_use: Targets = self.members(None).filter(|at| rank(*at) == next).collect();
@@ -126,6 +177,13 @@ impl<'a> BalanceChoice<'a> {
 
     pub(super) fn has_room(&self, index: usize) -> bool {
         self.takes_overflow(index) && !self.is_full(index)
+    }
+
+    /// Whether a target lacks room only because it hangs.
+    fn would_have_room(&self, index: usize) -> bool {
+        self.fitness[index] == Fitness::Hanging
+            && !self.level(index).leaving
+            && !self.is_full(index)
     }
 
     /// Whether a target is fit for a request that others have no room for. That includes the trial

@@ -94,11 +94,12 @@ impl Eligible<'_> {
 
         // Avoid hanging targets, apart from an occasional request that tests one of them.
         let answering = answering(among);
-        if !self.is_retry
-            && answering.len() < among.len()
-            && let Some(explored) = self.explore_hang(among, selector)
-        {
-            return Some(explored);
+        if !self.is_retry && answering.len() < among.len() {
+            selector.earn(self.now);
+            let hanging = among.iter().filter(|(_, fitness)| *fitness == Fitness::Hanging);
+            if let Some(explored) = self.explore_hang(hanging.map(|(index, _)| *index), selector) {
+                return Some(explored);
+            }
         }
 
         let among = &*answering;
@@ -116,7 +117,7 @@ impl Eligible<'_> {
         };
 
         // Another target takes over while the chosen target is at its slow start limit.
-        let is_full = |index: usize| self.candidates[index].cell.is_full();
+        let is_full = |index: usize| self.candidates[index].cell.is_full(self.now);
         if is_full(chosen) {
             return self.draw(among, |at| !is_full(at), rng).or(Some(chosen));
         }
@@ -125,15 +126,15 @@ impl Eligible<'_> {
 
     /// Chooses a hanging target for this request, to find out whether it has recovered. The pause
     /// between such requests grows with the duration of the hang.
-    fn explore_hang(&self, among: &[Usable], rule: &Selector) -> Option<usize> {
+    pub(super) fn explore_hang(
+        &self,
+        hanging: impl Iterator<Item = usize>,
+        rule: &Selector,
+    ) -> Option<usize> {
         let now = self.now;
-        rule.earn(now);
+        let index = hanging.min_by_key(|at| self.candidates[*at].cell.health().asked.load())?;
 
-        let hanging = among.iter().filter(|(_, fitness)| *fitness == Fitness::Hanging);
-        let (index, _) =
-            hanging.min_by_key(|(at, _)| self.candidates[*at].cell.health().asked.load())?;
-
-        let cell = self.candidates[*index].cell;
+        let cell = self.candidates[index].cell;
         let estimate = cell.own_estimate(now);
         let pause_ms = (estimate.hang? / 2.0).clamp(MIN_HANG_PAUSE_MS, MAX_HANG_PAUSE_MS);
         if cell.health().asked.age_ms(now) < pause_ms {
@@ -146,7 +147,7 @@ impl Eligible<'_> {
         }
 
         cell.explore(&estimate, now);
-        Some(*index)
+        Some(index)
     }
 
     fn names<'u>(&self, among: &'u [Usable]) -> impl Iterator<Item = &'u [Usable]> + Clone {

@@ -57,12 +57,12 @@ impl Fitness {
             Availability::Down => Fitness::Down,
             _ if tried.contains(&index) => Fitness::Tried,
             Availability::Ejected if is_out() => Fitness::Ejected,
-            Availability::HalfOpen if is_out() && tried.is_empty() && cell.is_free() => {
+            Availability::HalfOpen if is_out() && tried.is_empty() && cell.is_free(now) => {
                 Fitness::DueForTrial
             }
             Availability::HalfOpen if is_out() => Fitness::OnTrial,
             availability => match Fitness::in_service(cell, now) {
-                Fitness::Open if availability == Availability::Unknown && !cell.is_free() => {
+                Fitness::Open if availability == Availability::Unknown && !cell.is_free(now) => {
                     Fitness::Full
                 }
                 fitness => fitness,
@@ -74,7 +74,7 @@ impl Fitness {
     pub(crate) fn in_service(cell: &TargetCell, now: Moment) -> Fitness {
         let is_returning =
             || cell.healths().any(|it| it.ejection.has_ended_within(RETURN_PERIOD, now));
-        let is_full = cell.is_full();
+        let is_full = cell.is_full(now);
 
         if is_full && is_returning() {
             Fitness::Returning

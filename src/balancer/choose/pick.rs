@@ -9,7 +9,6 @@ use tradewind_model::reports::latency::Availability;
 use tradewind_model::rule::sets::SetNumber;
 
 pub use super::candidate::{Candidate, Criteria, LastResortScope, NoneReady};
-use super::capacity::Overflow;
 use super::eligible::FEW_TARGETS;
 use super::levels::Levels;
 use super::narrow::BalanceChoice;
@@ -79,9 +78,7 @@ pub fn pick(
     let is_sticky = steering.is_sticky;
     let chosen = match choice.overflow((set, turn), !is_sticky, selector, rng) {
         None => choice.narrow(set, is_sticky).by_policy(criteria, turn, selector, rng),
-        Some(Overflow { choice, set, turn, members }) => {
-            choice.narrow_among(members, set, is_sticky).by_policy(criteria, turn, selector, rng)
-        }
+        Some(overflow) => overflow.choose(is_sticky, selector, rng),
     };
     chosen.map_or(Picked::NoneReady(NoneReady::AllTried), Picked::Target)
 }

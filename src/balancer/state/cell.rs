@@ -198,7 +198,8 @@ impl TargetCell {
 
         // Write off the open requests of a stuck target as lost. At the slow start limit, give them
         // twice the usual time first, because a lost request cannot raise that limit.
-        let is_stuck = self.is_full() && self.health().restarted.age_ms(now) > 2.0 * estimate.usual;
+        let is_stuck =
+            self.is_full(now) && self.health().restarted.age_ms(now) > 2.0 * estimate.usual;
         if estimate.hang.is_some() || is_stuck || self.availability(now) == Availability::HalfOpen {
             for health in self.healths() {
                 health.restart(now);
@@ -294,13 +295,13 @@ impl TargetCell {
 
     /// Whether a target that is unknown or on trial may receive a request. A trial for one rule
     /// does not wait for the requests of other rules.
-    pub(crate) fn is_free(&self) -> bool {
-        self.health().ejection.is_free(self.health().waiting())
+    pub(crate) fn is_free(&self, now: Moment) -> bool {
+        self.health().is_free(now)
     }
 
     /// Whether the target is at the request limit of its slow start.
-    pub(crate) fn is_full(&self) -> bool {
-        self.healths().any(PassiveHealth::is_full)
+    pub(crate) fn is_full(&self, now: Moment) -> bool {
+        self.healths().any(|health| health.is_full(now))
     }
 
     /// The number of open attempts, bodies and tunnels, as used by `least_requests`, limits and

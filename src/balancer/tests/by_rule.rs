@@ -78,7 +78,9 @@ fn ejected_target_recovers_while_busy_with_other_rules() {
     target.eject(UNAVAILABLE);
     let _busy = target.cell.begin(&target.rules[1], None, target.now);
     target.now = target.now + Duration::from_secs(2);
-    assert!(target.availabilities()[0] == Availability::HalfOpen && target.cell(0).is_free());
+    assert!(
+        target.availabilities()[0] == Availability::HalfOpen && target.cell(0).is_free(target.now)
+    );
     for has_own_health in [true, false] {
         target.request(None, true, RequestOutcome::Good);
         assert_eq!(target.availabilities(), [Availability::Ready; 2]);

@@ -36,18 +36,18 @@ fn uploads_from_before_ejection_do_not_delay_trial() {
 
     now = now + Duration::from_secs(2);
     assert_eq!(cell.availability(now), Availability::HalfOpen);
-    assert!(cell.is_free(), "the uploads began before the ejection");
+    assert!(cell.is_free(now), "the uploads began before the ejection");
 
     let later = sending(4, now);
-    assert!(!cell.is_free(), "four newer uploads block the trial");
+    assert!(!cell.is_free(now), "four newer uploads block the trial");
 
     for call in calls.into_iter().chain(later) {
         cell.end(call, now, ABANDONED, &selector, &Outlier::default(), 0.5);
     }
-    assert!(cell.is_free());
+    assert!(cell.is_free(now));
 
     let _more = sending(4, now);
-    assert!(!cell.is_free(), "finished uploads are no longer subtracted");
+    assert!(!cell.is_free(now), "finished uploads are no longer subtracted");
 }
 
 #[test]
@@ -135,4 +135,30 @@ fn inflated_peer_rtt_is_corrected_within_seconds() {
 
     cell.observe_connect(ms(0.5), third);
     assert_eq!(cell.readings(third).unwrap().latency_ms, 1.5);
+}
+
+#[test]
+fn lost_trials_do_not_keep_target_out_for_good() {
+    // `least_requests` is left out, because it prefers an idle target to any with open requests.
+    for policy in [Balance::Latency, Balance::RoundRobin, Balance::First] {
+        let (cell, selector, mut now) = trained(&[10.0; 20]);
+        (0..5).for_each(|_| exchange(&cell, &selector, &mut now, 1.0, FAILURE));
+        now = now + Duration::from_secs(2);
+        let cells = [cell, trained(&[10.0; 20]).0];
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+
+        // Two trials never end, which would also fill the slow start that follows.
+        let _lost = [(); 2].map(|()| cells[0].begin(&selector, None, now));
+        assert!(!cells[0].is_free(now + Duration::from_secs(59)));
+
+        for _ in 0..3_000 {
+            let picked = pick_with(&policy, &cells, &[1, 1], &selector, now, rng);
+            let Picked::Target(index) = picked else { panic!("{picked:?}") };
+            exchange(&cells[index], &selector, &mut now, 10.0, SUCCESS);
+            now = now + ms(90.0);
+        }
+
+        assert_eq!(cells[0].availability(now), Availability::Ready, "{policy:?}");
+        assert!(cells[0].health().ejection.limit().is_none_or(|limit| limit > 2), "{policy:?}");
+    }
 }

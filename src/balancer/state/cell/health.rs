@@ -128,8 +128,18 @@ impl PassiveHealth {
     }
 
     /// Whether the target is at the request limit of its slow start.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self, now: Moment) -> bool {
         self.ejection.limit().is_some_and(|limit| self.waiting() >= limit)
+            && self.was_asked_lately(now)
+    }
+
+    /// Whether a target that is unknown or on trial may receive a request.
+    pub(crate) fn is_free(&self, now: Moment) -> bool {
+        self.ejection.is_free(self.waiting()) || !self.was_asked_lately(now)
+    }
+
+    fn was_asked_lately(&self, now: Moment) -> bool {
+        self.asked.age_ms(now) < MAX_BLOCKED_MS
     }
 
     /// Whether the target has been healthy for long enough that a rule can forget its errors.
@@ -148,5 +158,8 @@ impl PassiveHealth {
 
 /// A target hangs once this many requests are overdue without any response.
 const HANG_REQUESTS: u32 = 3;
+/// How long the open requests of a trial or a slow start can keep the next request from a target.
+/// Without a timeout, a request that the target has lost never ends.
+const MAX_BLOCKED_MS: f64 = 60_000.0;
 /// How long a target must work without errors before a rule forgets them.
 const REST_MS: f64 = 60_000.0;
