@@ -8,6 +8,7 @@ mod fleet;
 mod latency;
 mod parents;
 mod rate_limits;
+mod recovery;
 mod refusals;
 mod rollouts;
 mod verdicts;
