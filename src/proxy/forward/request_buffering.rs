@@ -10,7 +10,7 @@ use std::time::Duration;
 use http::Version;
 use http::header::EXPECT;
 use http_body::Body;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use crate::exchange::{Exchange, grpc};
 use crate::transport::bodies::body::{BodyError, RequestBody};
@@ -23,8 +23,9 @@ use crate::transport::failure::RequestFailure;
 enum WaitFor {
     /// Until the body is complete.
     Complete,
-    /// Until the body pauses, because the client may be waiting for a response.
-    Arriving,
+    /// Until the body pauses or this deadline passes, because the client may be waiting for a
+    /// response.
+    Arriving(Instant),
 }
 
 /// Buffers as much of the body as is useful. `asked` is the rule's buffer size for requests.
@@ -37,7 +38,9 @@ pub(crate) async fn buffer_body(
     let wait_for = match body.size_hint().exact() {
         Some(length) if length <= limit => WaitFor::Complete,
         None if asked.is_some() => WaitFor::Complete,
-        None if exchange.parts.version >= Version::HTTP_2 => WaitFor::Arriving,
+        None if exchange.parts.version >= Version::HTTP_2 => {
+            WaitFor::Arriving(Instant::now() + MAX_ARRIVAL_TIME)
+        }
         _ => return Ok(body),
     };
 
@@ -66,10 +69,12 @@ async fn receive(
         let next = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx));
         let frame = match wait_for {
             WaitFor::Complete => next.await,
-            WaitFor::Arriving => match timeout(MAX_PAUSE, next).await {
-                Ok(frame) => frame,
-                Err(_) => break,
-            },
+            WaitFor::Arriving(deadline) => {
+                match timeout_at(deadline.min(Instant::now() + MAX_PAUSE), next).await {
+                    Ok(frame) => frame,
+                    Err(_) => break,
+                }
+            }
         };
         if let Some(Err(_)) = frame {
             let broken = RequestFailure::BadRequest("the request body is incomplete");
@@ -100,3 +105,6 @@ async fn receive(
 const MAX_SHORT_BODY_BYTES: u64 = 64 << 10;
 /// The pause after which a body of unknown length is no longer buffered.
 const MAX_PAUSE: Duration = Duration::from_millis(50);
+/// The longest time for which a body of unknown length is buffered. In full packets and without a
+/// pause, a short body arrives sooner, so only a stream of small messages reaches this limit.
+const MAX_ARRIVAL_TIME: Duration = Duration::from_secs(3);
