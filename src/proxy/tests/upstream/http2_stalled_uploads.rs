@@ -108,6 +108,30 @@ fn stalled_http2_upload_is_cancelled_when_response_times_out() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn stream_without_pauses_reaches_target_before_buffer_is_full() {
+    let origin = Http2Origin::start(|_, _, mut respond| async move {
+        respond.send_response(Response::new(()), true).unwrap();
+    });
+    let proxy = TestProxy::start(rule(&origin, Duration::from_mins(1)));
+
+    with_runtime(async {
+        let mut sender = connect(&proxy, &h2::client::Builder::new()).await.ready().await.unwrap();
+        let call = Request::post("http://a/").body(()).unwrap();
+        let (mut answer, mut saying) = sender.send_request(call, false).unwrap();
+
+        // The pace is under test: 2,000 messages take at least 20 s, and do not fill the buffer.
+        for _ in 0..2_000 {
+            let _ = saying.send_data(Bytes::from_static(b"."), false);
+            if let Ok(answer) = tokio::time::timeout(Duration::from_millis(10), &mut answer).await {
+                return assert_eq!(answer.unwrap().status(), 200);
+            }
+        }
+        panic!("the request is still being buffered");
+    });
+}
+
+#[test]
 fn one_way_streaming_call_does_not_hit_idle_timeout() {
     const MESSAGES: usize = 12;
     let origin = Http2Origin::start(|_, request, mut respond| async move {
