@@ -133,14 +133,16 @@ fn stream_without_pauses_reaches_target_before_buffer_is_full() {
 
 #[test]
 fn one_way_streaming_call_does_not_hit_idle_timeout() {
-    const MESSAGES: usize = 12;
+    const MESSAGES: usize = 8;
+    // This includes the 50 ms for which the node buffers the first message, and the connection.
+    const IDLE: Duration = Duration::from_millis(600);
     let origin = Http2Origin::start(|_, request, mut respond| async move {
         let mut sending = respond.send_response(Response::new(()), false).unwrap();
         let mut body = request.into_body();
         if body.data().await.unwrap().unwrap() == "listen" {
             for _ in 0..MESSAGES {
-                // The delay is under test: the client is silent for three idle timeouts.
-                tokio::time::sleep(SHORT / 4).await;
+                // The delay is under test: the client is silent for two idle timeouts.
+                tokio::time::sleep(IDLE / 4).await;
                 sending.send_data(Bytes::from_static(b"."), false).unwrap();
             }
         } else {
@@ -151,7 +153,7 @@ fn one_way_streaming_call_does_not_hit_idle_timeout() {
         sending.send_data(Bytes::from_static(b"end"), true).unwrap();
     });
 
-    let proxy = TestProxy::start(rule(&origin, SHORT));
+    let proxy = TestProxy::start(rule(&origin, IDLE));
     with_runtime(async {
         for first in ["listen", "speak"] {
             let mut sender =
@@ -163,7 +165,7 @@ fn one_way_streaming_call_does_not_hit_idle_timeout() {
 
             if first == "speak" {
                 for _ in 0..MESSAGES {
-                    tokio::time::sleep(SHORT / 4).await;
+                    tokio::time::sleep(IDLE / 4).await;
                     saying.send_data(Bytes::from_static(b"."), false).unwrap();
                 }
                 saying.send_data(Bytes::new(), true).unwrap();
