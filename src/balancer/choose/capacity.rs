@@ -104,7 +104,7 @@ impl<'a> BalanceChoice<'a> {
             return None;
         }
 
-        // Go through the priorities until one has room. Of equally overloaded ones, the first wins.
+        // Go through the priorities until one has room. The earlier one wins a tie.
         let mut best = self.clone().into_offer(set, turn);
         let mut hanging = best.passed_over();
         let mut last = self.clone();
