@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -16,6 +16,7 @@ use serde_json::Value;
 use tower::BoxError;
 use tradewind_platform::http_client::client::HttpClient;
 use tradewind_platform::http_client::dialer::HttpDialer;
+use tradewind_platform::http_client::whole_body;
 use tradewind_platform::storage::text_file;
 
 use super::connection::{OPTIONS, TIMEOUT};
@@ -217,8 +218,7 @@ async fn exchange(
 }
 
 async fn read(body: Incoming, max_bytes: usize) -> Result<Bytes, BoxError> {
-    let collected = tokio::time::timeout(TIMEOUT, Limited::new(body, max_bytes).collect()).await;
-    Ok(collected??.to_bytes())
+    tokio::time::timeout(TIMEOUT, whole_body::read(body, max_bytes)).await?
 }
 
 fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> ApiRequestError {
