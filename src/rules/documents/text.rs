@@ -13,7 +13,8 @@ use crate::documents::counted::{JsonRulesError, count_json};
 use crate::syntax::long_integers::{has_long_number, restore_text};
 use crate::syntax::problems::{ProblemCode, Problems};
 use crate::syntax::spanned_tree::SpannedTree;
-use crate::syntax::tree::Tree;
+use crate::syntax::tree::{DeepTree, Tree};
+use crate::syntax::type_tags::with_standard_tags;
 
 /// Parses a text into its documents, of which there is at least one.
 pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
@@ -50,7 +51,8 @@ pub fn parse_kubectl_yaml(text: &str) -> Result<Value, serde_saphyr::Error> {
         with_snippet: false,
     };
 
-    let mut document: Tree = serde_saphyr::from_str_with_options(text, options.clone())?;
+    let text = &with_standard_tags(text);
+    let DeepTree(mut document) = serde_saphyr::from_str_with_options(text, options.clone())?;
     if has_long_number(&document) {
         restore_text(&mut document, &serde_saphyr::from_str_with_options(text, options)?, text);
     }
@@ -105,6 +107,7 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
         with_snippet: false,
     };
 
+    let text = &with_standard_tags(text);
     let mut documents: Vec<Tree> = serde_saphyr::from_multiple_with_options(text, options.clone())
         .map_err(|error| yaml_problems(text, &error))?;
 
@@ -202,6 +205,35 @@ mod tests {
             "base": { "key": KEY }, "list": [1, KEY], "merged": { "key": KEY, KEY: 2 },
         });
         assert_eq!(documents(&text), [json!({ "größe": 1 }), second]);
+    }
+
+    #[test]
+    fn type_tags_work_with_one_or_two_exclamation_marks() {
+        let cases = [
+            ("str 0x10", json!("0x10")),
+            ("binary aGk=", json!("hi")),
+            ("int '7'", json!(7)),
+            ("float '1.5'", json!(1.5)),
+            ("bool 'true'", json!(true)),
+            ("null foo", json!(null)),
+            ("null \"a b\"", json!(null)),
+            ("null", json!(null)),
+        ];
+
+        for ((written, value), marks) in cases.iter().flat_map(|it| [(it, "!"), (it, "!!")]) {
+            let text = format!("größe: &a {marks}{written} # !str\r\nb: [*a, 'x !str y', {KEY}]");
+            let expected = json!({ "größe": value, "b": [value, "x !str y", KEY] });
+            assert_eq!(parse_kubectl_yaml(&text).unwrap(), expected, "{text}");
+            assert_eq!(documents(&text), [expected], "{text}");
+        }
+    }
+
+    #[test]
+    fn kubectl_dialect_nests_deeper_than_rules() {
+        let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
+        assert!(parse_text(&nested(DOCUMENT_DEPTH + 1)).is_err());
+        assert!(parse_kubectl_yaml(&nested(64)).is_ok());
+        assert!(parse_kubectl_yaml(&nested(65)).is_err());
     }
 
     #[test]

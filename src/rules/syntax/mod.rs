@@ -20,4 +20,5 @@ pub mod section;
 pub(crate) mod spanned_tree;
 pub mod text;
 pub mod tree;
+pub(crate) mod type_tags;
 pub(crate) mod variable;

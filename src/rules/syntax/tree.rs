@@ -1,7 +1,7 @@
 //! A parsed YAML or JSON document, before the schema is applied.
 //!
 //! Unlike `serde_json::Value`, a tree keeps the order of keys and every duplicate key, so that
-//! validation can report duplicates. Invariant: a tree is never deeper than `DOCUMENT_DEPTH`.
+//! validation can report duplicates. Invariant: a tree of rules is no deeper than `DOCUMENT_DEPTH`.
 
 use std::fmt;
 
@@ -188,6 +188,15 @@ impl Serialize for Tree {
 impl<'de> Deserialize<'de> for Tree {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Tree, D::Error> {
         TreeVisitor(DOCUMENT_DEPTH).deserialize(deserializer)
+    }
+}
+
+/// A tree from a file that holds no rules. Only the parser limits its depth.
+pub(crate) struct DeepTree(pub(crate) Tree);
+
+impl<'de> Deserialize<'de> for DeepTree {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<DeepTree, D::Error> {
+        TreeVisitor(usize::MAX).deserialize(deserializer).map(DeepTree)
     }
 }
 
