@@ -40,8 +40,11 @@ fn status_distinguishes_shutdown_from_crash_and_hang() {
     becomes(&fleet, 0, "live");
     fleet.nodes[0].kill();
     becomes(&fleet, 0, "gone");
-    let (code, text) = check(&fleet);
-    assert_eq!(code, Some(3), "{text}");
+    // If the node died before its first report, a neighbour's report about it applies for a while.
+    let text = eventually(DEADLINE, "the crash is an error", || {
+        let (code, text) = check(&fleet);
+        (code == Some(3)).then_some(text)
+    });
     assert!(text.contains("n1: it disconnected"), "{text}");
     assert!(text.contains("tradewind forget n1"), "{text}");
 
