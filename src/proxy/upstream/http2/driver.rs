@@ -91,6 +91,12 @@ impl Http2Driver {
         }
     }
 
+    pub(super) fn request_acknowledgement(&self) {
+        if let Some(driven) = &mut *self.driven.borrow_mut() {
+            driven.pings.request_acknowledgement();
+        }
+    }
+
     /// Lets h2 encode its frames now.
     pub(super) fn encode(&self) {
         let task = self.task.borrow();

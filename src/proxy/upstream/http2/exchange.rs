@@ -146,6 +146,12 @@ impl Http2Exchange {
         } else {
             awaited.empty_body = Some(body);
         }
+
+        // A write fails early if its relay has been silent since it began, so a relay that has
+        // received it must say something.
+        if self.connection.remote.is_relay && !self.is_repeatable {
+            self.connection.driver.request_acknowledgement();
+        }
     }
 
     /// Waits for the response head.

@@ -15,6 +15,9 @@ const TARGET_INTERVAL: Duration = Duration::from_secs(330);
 /// The ping interval for relays. It is short, so that waiting requests notice a dead relay and can
 /// distinguish a silent connection from a slow target.
 const RELAY_INTERVAL: Duration = Duration::from_secs(1);
+/// The ping interval while a relay has yet to acknowledge a write. It equals Linux's delay of TCP
+/// acknowledgements, and spares a busy connection any extra pings.
+const ACKNOWLEDGEMENT_INTERVAL: Duration = Duration::from_millis(40);
 
 pub(super) struct Pings {
     sender: PingPong,
@@ -24,6 +27,7 @@ pub(super) struct Pings {
     silent_since: Instant,
     message_frames: u64,
     awaits_answer: bool,
+    needs_acknowledgement: bool,
 }
 
 impl Pings {
@@ -31,14 +35,29 @@ impl Pings {
         let interval = if is_relay { RELAY_INTERVAL } else { TARGET_INTERVAL };
         let silent_since = Instant::now();
         let timer = Timer::new(silent_since + interval);
-        Pings { sender, interval, timer, silent_since, message_frames: 0, awaits_answer: false }
+        Pings {
+            sender,
+            interval,
+            timer,
+            silent_since,
+            message_frames: 0,
+            awaits_answer: false,
+            needs_acknowledgement: false,
+        }
+    }
+
+    /// Brings the next ping forward, unless the peer sends something by itself.
+    pub(super) fn request_acknowledgement(&mut self) {
+        if !std::mem::replace(&mut self.needs_acknowledgement, true) {
+            self.timer.reset(self.due());
+        }
     }
 
     /// Records how many DATA and HEADERS frames the connection has received.
     pub(super) fn received(&mut self, message_frames: u64) {
         if message_frames != self.message_frames {
             self.message_frames = message_frames;
-            self.silent_since = Instant::now();
+            self.heard();
         }
     }
 
@@ -46,13 +65,13 @@ impl Pings {
     pub(super) fn poll(&mut self, is_idle: bool, cx: &mut Context<'_>) {
         if self.awaits_answer && self.sender.poll_pong(cx).is_ready() {
             self.awaits_answer = false;
-            self.silent_since = Instant::now();
+            self.heard();
         }
         if self.awaits_answer || is_idle {
             return;
         }
 
-        let due = self.silent_since + self.interval;
+        let due = self.due();
         if self.timer.poll_passed(|| due, cx).is_ready()
             && self.sender.send_ping(Ping::opaque()).is_ok()
         {
@@ -60,5 +79,15 @@ impl Pings {
             // Polling registers this task to be woken by the response.
             let _ = self.sender.poll_pong(cx);
         }
+    }
+
+    fn heard(&mut self) {
+        self.silent_since = Instant::now();
+        self.needs_acknowledgement = false;
+    }
+
+    fn due(&self) -> Instant {
+        self.silent_since
+            + if self.needs_acknowledgement { ACKNOWLEDGEMENT_INTERVAL } else { self.interval }
     }
 }

@@ -364,3 +364,34 @@ async fn small_data_frames_are_coalesced_without_delay() {
     };
     tokio::task::LocalSet::new().run_until(messages).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn relay_acknowledges_write_long_before_its_response() {
+    let moment = Duration::from_millis(100);
+    let writes = async {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let relay = spawn_local(async move {
+            let mut connection = h2::server::handshake(far).await.unwrap();
+            let mut unanswered = Vec::new();
+            while let Some(request) = connection.accept().await {
+                unanswered.push(request);
+            }
+        });
+        let remote = Remote { is_relay: true, ..Remote::default() };
+        let Ok(connection) = Multiplexed::open(Box::new(near), remote).await else {
+            panic!("no h2")
+        };
+        let connection = Rc::new(connection);
+
+        let mut waiting = Vec::new();
+        for _ in 0..20 {
+            let write = post(&connection, b"x".to_vec());
+            assert!(write.is_silent());
+            tokio::time::sleep(moment).await;
+            assert!(!write.is_silent());
+            waiting.push(write);
+        }
+        relay.abort();
+    };
+    tokio::task::LocalSet::new().run_until(writes).await;
+}
