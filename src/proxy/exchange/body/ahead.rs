@@ -13,6 +13,7 @@ use tokio::task::AbortHandle;
 
 use crate::exchange::body::open::OpenBody;
 use crate::transport::bodies::body::BodyTimeouts;
+use crate::transport::bodies::replay;
 use crate::transport::buffers::{BufferReservation, Buffers};
 use crate::transport::exchange_error::ExchangeError;
 use crate::upstream::pool::Lease;
@@ -151,7 +152,7 @@ async fn receive(
             open.watch(&polled);
             polled
         });
-        let frame = match next.await {
+        let mut frame = match next.await {
             Some(Ok(frame)) => frame,
             Some(Err(error)) => {
                 queue.put((Err(error), 0, None));
@@ -162,7 +163,7 @@ async fn receive(
 
         // Reserve memory for the frame. If there is none, the next read waits for an empty queue.
         let bytes = frame.data_ref().map_or(0, Bytes::len);
-        let held = buffers.hold_for_long(bytes);
+        let held = buffers.hold_for_long(frame.data_mut().map_or(0, replay::detach));
         is_short = held.is_none();
 
         // Queue the frame for the client.

@@ -89,6 +89,18 @@ fn response_buffering_releases_target_before_client_finishes() {
 }
 
 #[test]
+fn buffered_piece_does_not_keep_its_read_buffer() {
+    let read_buffer = bytes::Bytes::from(vec![b'x'; 8 << 10]);
+    let mut piece = read_buffer.slice(..3);
+
+    let charged = crate::transport::bodies::replay::detach(&mut piece);
+
+    assert!(read_buffer.is_unique());
+    assert_eq!(piece, "xxx");
+    assert!((piece.len() + size_of_val(&piece)..1 << 10).contains(&charged), "{charged}");
+}
+
+#[test]
 fn request_body_is_streamed_when_buffer_memory_runs_out() {
     let origin = Origin::start(ok);
     let mut rule = forward(&[origin.address]);

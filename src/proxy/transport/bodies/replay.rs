@@ -176,6 +176,16 @@ impl Replay {
     }
 }
 
+/// Prepares a piece for being kept on its own, and returns the memory that it then takes.
+pub(crate) fn detach(data: &mut Bytes) -> usize {
+    if data.len() >= MIN_SHARED_BYTES {
+        return data.len() * READ_BUFFER_FACTOR + PIECE_OVERHEAD;
+    }
+
+    *data = Bytes::copy_from_slice(data);
+    data.len() + PIECE_OVERHEAD
+}
+
 /// The default size limit of a replay. It equals the amount that h2 may buffer for a target that
 /// reads nothing.
 pub(crate) const BYTES_MAX: usize = 64 << 10;
