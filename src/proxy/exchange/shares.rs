@@ -32,16 +32,21 @@ impl Exchange {
         Ok(())
     }
 
-    /// Charges a connection that is about to be opened to the current rule. Returns `None` if
-    /// shares of file descriptors are not being counted.
-    pub(crate) async fn claim_target_connection(&self) -> Result<Option<Claim>, RequestFailure> {
+    /// The number of free file descriptors, if so few are left that shares are counted.
+    pub(crate) fn scarce_descriptors(&self) -> Option<usize> {
+        let limit = self.worker.bounds.descriptors as usize;
+        Some(free_descriptors(limit)).filter(|free| Share::is_counted(*free, limit))
+    }
+
+    /// Charges a connection that is about to be opened to the current rule. `free` is the result of
+    /// `scarce_descriptors`.
+    pub(crate) async fn claim_target_connection(
+        &self,
+        free: usize,
+    ) -> Result<Option<Claim>, RequestFailure> {
         let budget = NodeBudget::TargetConnections;
         let limit = self.worker.bounds.descriptors as usize;
         let Some(route) = &self.route else { return Ok(None) };
-        let free = free_descriptors(limit);
-        if !Share::is_counted(free, limit) {
-            return Ok(None);
-        }
         let Some(share) = self.share(route, budget) else { return Ok(None) };
 
         // Idle connections give way before a request does.
@@ -65,7 +70,7 @@ impl Exchange {
         }
         let Some(share) = self.share(route, budget) else { return Ok(()) };
 
-        if !share.allows(worker.shedding.free_requests(&worker.metrics.in_flight)) {
+        if !share.allows(worker.shedding.remaining_requests(&worker.metrics.in_flight)) {
             self.make_room(route, budget, Limit::Node)?;
         }
 

@@ -63,7 +63,7 @@ impl Shedding {
     }
 
     /// How many more requests the node may take.
-    pub(crate) fn free_requests(&self, under_way: &Gauge) -> usize {
+    pub(crate) fn remaining_requests(&self, under_way: &Gauge) -> usize {
         usize::try_from(self.most_requests - under_way.get()).unwrap_or(0)
     }
 

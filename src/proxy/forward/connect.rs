@@ -178,8 +178,10 @@ impl<'a> Connector<'a> {
         usage: Usage,
     ) -> Result<(Lease, Option<Duration>), RequestFailure> {
         let exchange = self.context.exchange;
-        // The future is boxed because most requests reuse a connection.
-        let claim = Box::pin(exchange.claim_target_connection()).await?;
+        let claim = match exchange.scarce_descriptors() {
+            Some(free) => Box::pin(exchange.claim_target_connection(free)).await?,
+            None => None,
+        };
         let (mut lease, round_trip) = self.open(usage).await?;
 
         // Do not charge an HTTP/2 connection to one request, because many share it.

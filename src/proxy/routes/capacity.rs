@@ -27,19 +27,18 @@ impl<'r> Occupancy<'r> {
     /// Completes the `candidate` of the upstream at `index` with what decides about overflow.
     #[inline]
     pub(crate) fn complete<'c>(&self, index: usize, mut candidate: Candidate<'c>) -> Candidate<'c> {
-        if let Some(capacity) = self.capacities.get(index)
+        if index < self.capacities.len()
             && let Some(steering) = self.upstreams.steering()
         {
-            candidate.usage = capacity.map_or(0.0, |it| self.open(index) as f32 / it.get() as f32);
+            candidate.usage = self.usage(index);
             candidate.is_in_named_group = steering.in_named_group[index];
         }
         candidate
     }
 
-    /// Whether the target of the upstream at `index` has reached its capacity.
-    fn is_full(&self, index: usize) -> bool {
-        let capacity = self.capacities.get(index).copied().flatten();
-        capacity.is_some_and(|capacity| self.open(index) >= capacity.get())
+    /// The open requests of a target relative to its capacity, or 0 if it has none.
+    fn usage(&self, index: usize) -> f32 {
+        self.capacities[index].map_or(0.0, |it| self.open(index) as f32 / it.get() as f32)
     }
 
     /// The open requests of all rules at all replicas of a target.
@@ -70,7 +69,7 @@ impl<'r> Occupancy<'r> {
             upstreams.level(other) < upstreams.level(index)
                 && upstreams[other].weight > 0
                 && !upstreams[other].is_down()
-                && self.is_full(other)
+                && self.usage(other) >= 1.0
         })
     }
 }
