@@ -4,7 +4,9 @@
 //! response, an upload that takes longer than the response, or a tunnel. Dropping the last holder
 //! ends it, whatever the reason, and calls `finish` exactly once.
 
+mod derived;
 mod ending;
+mod limits;
 mod route_cell;
 
 use std::any::Any;
@@ -42,7 +44,6 @@ use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, RouteTraffic};
 use crate::transport::activity::ConnectionActivity;
 use crate::transport::bodies::body::{BodyError, BodyProgress};
-use crate::transport::displaceable::Limit;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::headers::REQUEST_ID;
 use crate::transport::rule_shares::NodeBudget;
@@ -167,56 +168,6 @@ impl RequestRecorder {
         })
     }
 
-    /// The recorder of a fetch that the cache makes for this request. Its attempts belong to the trace
-    /// of this request.
-    pub(crate) fn for_fetch(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let fetch = self.for_own_request(RecorderRole::Fetch, parts);
-        if let Some(route) = self.route.get() {
-            fetch.matched(route.clone());
-        }
-        if let Some(trace) = self.trace.get() {
-            fetch.trace.get_or_init(|| trace.clone());
-        }
-        fetch
-    }
-
-    /// The recorder of a request to an auth service.
-    pub(crate) fn for_subrequest(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        self.for_own_request(RecorderRole::Subrequest, parts)
-    }
-
-    /// The recorder of a request that the node makes. It does not keep the client's connection busy.
-    fn for_own_request(&self, role: RecorderRole, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let own =
-            RequestRecorder::begin(&self.worker, &Rc::new(ConnectionActivity::new()), parts, true);
-        own.role.set(role);
-        own
-    }
-
-    /// The recorder of a copy that a `mirror` filter sends.
-    pub(crate) fn for_mirror(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let activity = Rc::new(ConnectionActivity::new());
-        let copy = RequestRecorder::new(&self.worker, &activity, parts, Instant::now());
-        copy.role.set(RecorderRole::Mirror);
-        copy
-    }
-
-    /// The recorder of an attempt that may outlive this request.
-    pub(crate) fn for_attempt(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let attempt = RequestRecorder::new(&self.worker, &self.activity, parts, self.begun);
-        attempt.role.set(RecorderRole::Attempt);
-        if let Some(route) = self.route.get() {
-            attempt.matched(route.clone());
-        }
-        attempt
-    }
-
-    /// Takes over the target and the relay of the hedged attempt whose result the request uses.
-    pub(crate) fn adopt_attempt(&self, attempt: &RequestRecorder, target: usize) {
-        self.target.set(target);
-        self.relay.set(attempt.relay.take());
-    }
-
     /// Records the current result of hedging the request.
     pub(crate) fn hedged(&self, result: HedgeResult) {
         self.record.borrow_mut().hedge = Some(result);
@@ -228,30 +179,6 @@ impl RequestRecorder {
         if !was_counted && let Some(route) = self.route.get() {
             route.payload.stats.counters.count(RuleCounter::Overflows);
         }
-    }
-
-    /// Takes over the attempts, the timing and the target of the cache fetch that this request has
-    /// waited for.
-    pub(crate) fn adopt(&self, fetch: &RequestRecorder) {
-        let mut record = self.record.borrow_mut();
-        let fetched = fetch.record.borrow();
-        record.attempts += fetched.attempts;
-        record.hedge = fetched.hedge.or(record.hedge);
-        record.is_overflow |= fetched.is_overflow;
-        record.overhead = fetched.overhead;
-        record.no_retry = fetched.no_retry;
-        record.responded = fetched.responded;
-
-        self.target.set(fetch.target.get());
-        if fetch.route.is_replaced()
-            && let Some(route) = fetch.route.get()
-        {
-            self.route.replace(route.clone());
-        }
-
-        self.is_comparison.set(fetch.is_comparison.get());
-        self.relay.set(fetch.relay.take());
-        self.role.set(RecorderRole::Client);
     }
 
     /// When the request head was complete.
@@ -371,75 +298,6 @@ impl RequestRecorder {
         self.role.set(RecorderRole::Whole);
         self.is_comparison.set(false);
         self.no_relay();
-    }
-
-    /// Whether the rule or one of its sites has reached its limit of requests in flight.
-    pub(crate) fn is_limit_reached(&self) -> bool {
-        let route = self.route.get().map(|route| &route.payload);
-        route.is_some_and(|route| route.limits().any(|(most, all)| all.load(Relaxed) >= most))
-    }
-
-    /// Takes a slot in each in-flight limit of the rule and its sites. Fails if any limit is
-    /// reached.
-    pub(crate) fn enter_limit(&self) -> Result<(), RequestFailure> {
-        let Some(route) = self.route.get().map(|route| &route.payload) else { return Ok(()) };
-
-        for (entered, (most, in_flight)) in route.limits().enumerate() {
-            let is_full = in_flight.fetch_add(1, Relaxed) >= most;
-            if !is_full {
-                continue;
-            }
-
-            let has_made_room =
-                self.worker.shedding.displaceable.end_one(Limit::of_rule(in_flight));
-            if !has_made_room {
-                // Give back the slots at once, because a refused request may live on while its body
-                // is read.
-                for (_, in_flight) in route.limits().take(entered + 1) {
-                    in_flight.fetch_sub(1, Relaxed);
-                }
-                return Err(RequestFailure::RuleFull);
-            }
-        }
-
-        self.limited.set(true);
-        Ok(())
-    }
-
-    /// The in-flight limits in which this request holds a slot.
-    pub(crate) fn limits(&self) -> Vec<Limit> {
-        let mut limits = self.worker.limits();
-        if self.limited.get()
-            && let Some(route) = self.route.get()
-        {
-            limits.extend(route.payload.limits().map(|(_, in_flight)| Limit::of_rule(in_flight)));
-        }
-        limits
-    }
-
-    /// Releases the slots that `enter_limit` has taken, if any.
-    pub(crate) fn leave_limit(&self) {
-        let Some(route) = self.route.get() else { return };
-        let was_limited = self.limited.take();
-        if was_limited {
-            for (_, in_flight) in route.payload.limits() {
-                in_flight.fetch_sub(1, Relaxed);
-            }
-        }
-    }
-
-    /// Keeps the request's claim on a budget until the request ends or moves to another rule.
-    pub(crate) fn keep_claim(&self, budget: NodeBudget, claim: Rc<Claim>) {
-        let mut claims = self.claims.take().unwrap_or_default();
-        claims[budget as usize] = Some(claim);
-        self.claims.set(Some(claims));
-    }
-
-    pub(super) fn has_claim(&self, budget: NodeBudget) -> bool {
-        let claims = self.claims.take();
-        let has_claim = claims.as_ref().is_some_and(|claims| claims[budget as usize].is_some());
-        self.claims.set(claims);
-        has_claim
     }
 
     /// Records the start of an attempt at `target`.
