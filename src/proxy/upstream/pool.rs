@@ -60,8 +60,8 @@ struct SharedState {
     connections: Vec<Rc<Multiplexed>>,
     /// A lock that is held while a connection is being opened.
     opening: Arc<Mutex<()>>,
-    /// A separate lock for opening spare connections, so that no request waits for a spare.
-    opening_spares: Arc<Mutex<()>>,
+    /// A separate lock for opening extra connections, so that no request waits for an extra connection.
+    opening_extras: Arc<Mutex<()>>,
     /// Whether the target has negotiated HTTP/1.1.
     http1: bool,
 }
@@ -322,7 +322,7 @@ impl ConnectionPool {
             connection.count_in(self.budget.clone());
             exclusive::suspend_sharing_on_overuse(&connection, to);
         }
-        self.open_spares_when_occupied(&connection, to);
+        self.open_extras_when_occupied(&connection, to);
 
         let connection = Rc::new(connection);
         let mut shared = self.shared.borrow_mut();
@@ -330,10 +330,10 @@ impl ConnectionPool {
         known.http1 = false;
         known.connections.retain(|other| other.is_good());
 
-        // Put a spare or exclusive connection at the front, where it is chosen last, because its
+        // Put an extra or exclusive connection at the front, where it is chosen last, because its
         // congestion window is still small.
-        let is_extra = connection.is_spare || !connection.is_shared();
-        let position = if is_extra { 0 } else { known.connections.len() };
+        let is_last_choice = connection.is_extra || !connection.is_shared();
+        let position = if is_last_choice { 0 } else { known.connections.len() };
         known.connections.insert(position, connection.clone());
         connection
     }

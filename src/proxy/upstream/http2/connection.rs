@@ -61,7 +61,7 @@ pub(crate) struct Multiplexed {
     pub(crate) remote: Remote,
     pub(in crate::upstream) bulk: Rc<BulkLoad>,
     /// Whether the connection was opened only because large transfers occupied the others.
-    pub(in crate::upstream) is_spare: bool,
+    pub(in crate::upstream) is_extra: bool,
 }
 
 impl Multiplexed {
@@ -120,7 +120,7 @@ impl Multiplexed {
             sender,
             driver,
             bulk: BulkLoad::new(remote.is_distant, LineQuality::between(addresses)),
-            is_spare: false,
+            is_extra: false,
             settings,
             streams,
             flow_control,

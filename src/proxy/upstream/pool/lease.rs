@@ -178,7 +178,7 @@ impl Lease {
         self.spoilt = true;
         if let Carrier::Http2(exchange) = &self.carrier {
             exchange.spoil();
-            self.pool.close_idle_spares(&self.endpoint);
+            self.pool.close_idle_extras(&self.endpoint);
         }
     }
 

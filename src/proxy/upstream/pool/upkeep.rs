@@ -13,7 +13,7 @@ use crate::upstream::idle_connection::IDLE_AGE;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// How many connections per target and thread may stay idle for longer than `SWEEP_INTERVAL`.
 /// Without this limit, all connections of a burst would stay open until `IDLE_AGE`.
-const MAX_SPARE: usize = 128;
+const MAX_UNUSED: usize = 128;
 /// The maximum number of TLS server names for which a thread pools connections to one target.
 /// Clients choose these names, so their number needs a limit.
 const MAX_NAMES: usize = 256;
@@ -72,15 +72,15 @@ impl ConnectionPool {
         self.idle.borrow_mut().retain(|to, kept| {
             kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
             let unused = kept.partition_point(|idle| idle.idle_time(now) > SWEEP_INTERVAL);
-            kept.drain(..unused.saturating_sub(MAX_SPARE));
+            kept.drain(..unused.saturating_sub(MAX_UNUSED));
             !kept.is_empty()
         });
 
         self.shared.borrow_mut().retain(|to, known| {
             let longest = if to.is_relay { RELAY_IDLE_AGE } else { IDLE_AGE };
             known.connections.retain(|it| it.is_good() && it.idle() < longest);
-            known.close_unused_spares(now);
-            self.open_spares(to, known);
+            known.close_unused_extras(now);
+            self.open_extras(to, known);
             !known.connections.is_empty() || Arc::strong_count(&known.opening) > 1
         });
 

@@ -120,11 +120,11 @@ async fn downloads_get_dedicated_connections_up_to_limit() {
         downloads.shutdown().await;
         pool.sweep(Instant::now());
         assert_eq!(occupants(), [0; MAX_CONNECTIONS]);
-        pool.sweep(Instant::now() + SPARE_IDLE_AGE);
+        pool.sweep(Instant::now() + EXTRA_IDLE_AGE);
         assert_eq!(occupants(), [0]);
     };
     LocalSet::new()
         .run_until(timeout(Duration::from_mins(1), test))
         .await
-        .expect("spares are opened");
+        .expect("extra connections are opened");
 }
