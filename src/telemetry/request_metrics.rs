@@ -45,6 +45,8 @@ pub struct RequestMetrics {
     pub connections: Gauge,
     /// Idle connections that hold no buffer.
     pub idle_connections: Gauge,
+    /// Distant addresses for which the node keeps a spare connection if it has no other idle one.
+    pub warm_addresses: Gauge,
     /// Requests refused because of load shedding.
     pub shed: AtomicU64,
     /// Connections closed because too many were open.
@@ -92,6 +94,8 @@ pub struct ThreadMetrics {
     pub idle_target_connections: SingleWriterCounter,
     /// Idle connections to targets that were closed because there were too many.
     pub evicted_target_connections: SingleWriterCounter,
+    /// Requests that have waited for a new connection.
+    pub connection_waits: SingleWriterCounter,
 }
 
 /// The counters of all rules, and the series in which each rule is reported.
@@ -130,6 +134,7 @@ impl Default for ThreadMetrics {
             sticky: Default::default(),
             idle_target_connections: SingleWriterCounter::default(),
             evicted_target_connections: SingleWriterCounter::default(),
+            connection_waits: SingleWriterCounter::default(),
         }
     }
 }
@@ -220,6 +225,7 @@ impl RequestMetrics {
 
             sum.idle_target_connections.add(tally.idle_target_connections.get());
             sum.evicted_target_connections.add(tally.evicted_target_connections.get());
+            sum.connection_waits.add(tally.connection_waits.get());
             sum.duration.merge(&tally.duration);
             sum.overhead.merge(&tally.overhead);
         }
@@ -364,6 +370,11 @@ impl RequestMetrics {
                 &self.idle_connections,
                 "Idle client connections that have released their buffers.",
             ),
+            (
+                "tradewind_warm_addresses",
+                &self.warm_addresses,
+                "Distant addresses that get a spare connection when they have no idle one.",
+            ),
         ];
         for (name, gauge, help) in gauges {
             metric_text::value(name, "gauge", help, gauge.get(), out);
@@ -430,6 +441,10 @@ fn write_target_connections(sum: &ThreadMetrics, out: &mut String) {
     let name = "tradewind_target_connections_evicted_total";
     let help = "Idle target connections closed because the idle connection limit was reached.";
     metric_text::value(name, "counter", help, sum.evicted_target_connections.get(), out);
+
+    let name = "tradewind_target_connection_waits_total";
+    let help = "Requests that waited for a new connection to a target, relay or cache parent.";
+    metric_text::value(name, "counter", help, sum.connection_waits.get(), out);
 }
 
 fn write_sticky(counts: &[SingleWriterCounter; 3], out: &mut String) {

@@ -44,6 +44,8 @@ pub struct RequestRecord {
     pub duration: Duration,
     /// The time until a target's response head, minus the time spent waiting for targets.
     pub overhead: Option<Duration>,
+    /// The time spent waiting for new connections to targets, relays and parents.
+    pub connecting: Option<Duration>,
     /// The time until a target's response head.
     pub responded: Option<Duration>,
     pub outcome: RecordedOutcome,
@@ -141,6 +143,7 @@ impl RequestRecord {
             sent: 0,
             duration: Duration::ZERO,
             overhead: None,
+            connecting: None,
             responded: None,
             outcome: RecordedOutcome::Cancelled,
             hidden: None,

@@ -14,7 +14,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tradewind_model::limits::REGEX_NODE_BYTES;
 use tradewind_platform::{dns, os, ticks};
-use tradewind_proxy::exchange::bounds::{Bounds, DEFAULT_STREAMS, IDLE_CONNECTIONS, KEEP_ALIVE};
+use tradewind_proxy::exchange::bounds::{
+    Bounds, DEFAULT_STREAMS, IDLE_CONNECTIONS, KEEP_ALIVE, SPARE_CONNECTIONS,
+};
 use tradewind_proxy::exchange::shedding;
 use tradewind_proxy::exchange::shedding::Shedding;
 use tradewind_proxy::transport::buffers::Buffers;
@@ -33,6 +35,8 @@ pub struct NodeLimits {
     pub streams: Option<u32>,
     /// Idle connections to targets, over all traffic threads.
     pub idle_connections: Option<usize>,
+    /// Spare connections to targets, over all traffic threads.
+    pub spare_connections: Option<usize>,
     /// Concurrent requests, over all traffic threads.
     pub requests: Option<u32>,
     /// Memory of the process, in bytes.
@@ -72,6 +76,7 @@ impl NodeLimits {
             streams: self.streams.unwrap_or(DEFAULT_STREAMS),
             descriptors,
             idle_connections,
+            node_spares: self.spare_connections.unwrap_or(SPARE_CONNECTIONS),
             pipes,
             body,
             head,

@@ -44,6 +44,12 @@ impl<T> Delayed<T> {
         &mut self.inner
     }
 
+    /// Replaces the timers with those of the current runtime.
+    pub fn renew_timers(&mut self) {
+        self.read_timer.set(tokio::time::sleep(Duration::ZERO));
+        self.write_timer.set(tokio::time::sleep(Duration::ZERO));
+    }
+
     /// Wraps `inner` with a fixed one-way delay, so a round trip takes twice as long.
     pub fn new(inner: T, delay: Duration) -> Delayed<T> {
         Delayed::varying(inner, move || delay)

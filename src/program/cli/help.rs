@@ -131,7 +131,7 @@ const FLAGS: [(&str, &str); 13] = [
     (
         "Capacity",
         "traffic-threads max-connections max-idle-target-connections max-requests max-memory \
-         cache-memory max-request-body max-streams",
+         cache-memory max-request-body max-streams spare-connections",
     ),
     (
         "Logs, metrics and traces",

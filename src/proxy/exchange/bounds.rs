@@ -16,6 +16,8 @@ pub struct Bounds {
     pub descriptors: RawFd,
     /// The limit for idle connections to targets.
     pub idle_connections: MaxIdle,
+    /// The most spare connections of all threads together.
+    pub node_spares: usize,
     /// Pipes for splicing large bodies; further bodies are copied.
     pub pipes: usize,
     /// The largest request body, in bytes. A rule may set a lower limit.
@@ -71,6 +73,9 @@ pub const MAX_STREAMS: u32 = 2_048;
 /// threads.
 pub const IDLE_CONNECTIONS: usize = 4_096;
 
+/// The default limit for a node's spare connections. They need at most about 80 handshakes a second.
+pub const SPARE_CONNECTIONS: usize = 256;
+
 impl Default for Bounds {
     fn default() -> Self {
         Bounds {
@@ -78,6 +83,7 @@ impl Default for Bounds {
             streams: DEFAULT_STREAMS,
             descriptors: RawFd::MAX,
             idle_connections: MaxIdle::AbovePeak(IDLE_CONNECTIONS),
+            node_spares: SPARE_CONNECTIONS,
             pipes: 16,
             body: u64::MAX,
             windows: u32::MAX,

@@ -309,6 +309,15 @@ impl RequestRecorder {
         }
     }
 
+    /// Records a wait for a new connection, whether or not it was established.
+    pub(crate) fn waited_for_connection(&self, waited: Duration) {
+        let total = &mut self.record.borrow_mut().connecting;
+        if total.is_none() {
+            self.worker.tally.connection_waits.add(1);
+        }
+        *total.get_or_insert_default() += waited;
+    }
+
     /// Records why a failed attempt is not retried.
     pub(crate) fn not_retried(&self, reason: StopReason) {
         self.record.borrow_mut().no_retry = Some(reason.as_str());

@@ -4,6 +4,7 @@ pub(super) mod large_head;
 pub(super) mod late_connection;
 mod late_replica;
 pub(super) mod overflow;
+mod spare;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use crate::transport::failure::RequestFailure;
 use crate::transport::fields::header_presence::HeaderPresence;
 use crate::transport::rule_shares::NodeBudget;
 use crate::upstream::connection_auth;
+use crate::upstream::pool::takeover::Need;
 use crate::upstream::pool::{Endpoint, Lease};
 use crate::upstream::relays::Relay;
 use crate::upstream::sharing::{Reservation, Usage};
@@ -84,6 +86,33 @@ impl<'a> Connector<'a> {
         kept
     }
 
+    /// Like `kept_connection`, but first takes an idle connection from another thread.
+    pub(super) async fn other_threads_connection(
+        &self,
+        connection: ConnectionReuse,
+        usage: Usage,
+        is_repeatable: bool,
+    ) -> Option<Lease> {
+        // A head trial leaves a thread's only connection to other requests.
+        if connection == ConnectionReuse::New
+            || self.context.needs_own_connection()
+            || usage == Usage::HeadTrial
+        {
+            return None;
+        }
+
+        let SendContext { exchange, attempt, .. } = self.context;
+        let special = self.special_endpoint(attempt.next_hop());
+        let to = special.as_deref().unwrap_or(attempt.next_hop());
+        let is_http1_only = self.context.authenticates() || attempt.carries_tunnel(exchange);
+        let need = Need { is_http1_only, is_repeatable, lifetime: Duration::ZERO };
+
+        if !attempt.worker.pool.take_over(to, need).await {
+            return None;
+        }
+        self.kept_connection(connection, usage, is_repeatable, Instant::now())
+    }
+
     /// Records a new connection, for which the request has waited from `begun` until `ended`.
     pub(super) fn note_opened(
         &self,
@@ -139,6 +168,7 @@ impl<'a> Connector<'a> {
         if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {
             self.keep_for_client(lease);
         }
+        spare::note_response(self.context, lease);
     }
 
     /// Reserves a connection for this client, which may be authenticated on it.

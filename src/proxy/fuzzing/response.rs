@@ -1,9 +1,10 @@
 //! The fuzz target `response`: what a target sends over HTTP/1.1, read by the proxy's own client.
 
-use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -58,7 +59,7 @@ struct Response {
 /// incomplete.
 fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
     // Send a request on a connection that answers with `bytes`.
-    let position = Rc::new(Cell::new(0));
+    let position = Arc::new(AtomicUsize::new(0));
     let reader = SplitReader { bytes: bytes.clone(), read_size, position: position.clone() };
     let mut connection = Http1Connection::new(Box::new(tokio::io::join(reader, tokio::io::sink())));
     let request = |out: &mut Vec<u8>| out.extend_from_slice(b"GET / HTTP/1.1\r\n");
@@ -91,7 +92,7 @@ fn read(bytes: &Bytes, read_size: usize, is_head: bool) -> Option<Response> {
         assert_eq!(response.body.len() as u64 == length, response.is_complete);
     }
 
-    response.is_reusable = connection.is_clean() && position.get() == bytes.len();
+    response.is_reusable = connection.is_clean() && position.load(Relaxed) == bytes.len();
     Some(response)
 }
 
@@ -104,7 +105,7 @@ fn expect_ready<T>(poll: Poll<T>) -> T {
 struct SplitReader {
     bytes: Bytes,
     read_size: usize,
-    position: Rc<Cell<usize>>,
+    position: Arc<AtomicUsize>,
 }
 
 impl AsyncRead for SplitReader {
@@ -113,10 +114,10 @@ impl AsyncRead for SplitReader {
         _: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let rest = &self.bytes[self.position.get()..];
+        let rest = &self.bytes[self.position.load(Relaxed)..];
         let length = rest.len().min(self.read_size).min(buffer.remaining());
         buffer.put_slice(&rest[..length]);
-        self.position.set(self.position.get() + length);
+        self.position.fetch_add(length, Relaxed);
         Poll::Ready(Ok(()))
     }
 }

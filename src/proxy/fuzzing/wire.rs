@@ -15,6 +15,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tradewind_model::lock::Locked;
 
 use crate::upstream::stream::TargetStream;
 
@@ -27,7 +28,7 @@ pub(super) struct ScriptedClient<'b> {
 
 /// A target connection that collects the written bytes, and never answers.
 #[derive(Clone, Default)]
-pub(super) struct Sent(Rc<RefCell<Vec<u8>>>);
+pub(super) struct Sent(Arc<std::sync::Mutex<Vec<u8>>>);
 
 /// The data that a body has yielded so far.
 #[derive(Default)]
@@ -71,7 +72,7 @@ impl<'b> ScriptedClient<'b> {
 
 impl Sent {
     pub(super) fn bytes(&self) -> Vec<u8> {
-        self.0.borrow().clone()
+        self.0.locked().clone()
     }
 }
 
@@ -135,7 +136,7 @@ impl AsyncWrite for Sent {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.0.borrow_mut().extend_from_slice(bytes);
+        self.0.locked().extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 

@@ -189,6 +189,7 @@ impl ProxyHandle {
 
         // Prepare one thread for each row of sockets.
         let mut prepared = Vec::new();
+        let has_siblings = rows.len() > 1;
         for sockets in rows {
             let row = datagrams.as_mut().and_then(Vec::pop);
             let http3 = endpoints.clone().zip(row).map(ThreadSockets::new);
@@ -197,7 +198,8 @@ impl ProxyHandle {
             let cache = cache.clone();
             let watched = watched.clone();
             let ports = ports.clone();
-            let serve = move |reactor| run(&config, &ports, cache, reactor, http3, watched);
+            let serve =
+                move |reactor| run(&config, &ports, cache, reactor, http3, watched, has_siblings);
             prepared.push(PreparedThread::new(sockets, serve).map_err(fail)?);
         }
 
@@ -281,6 +283,7 @@ fn run(
     Reactor { runtime, listeners }: Reactor,
     http3: Option<ThreadSockets>,
     phase: watch::Receiver<TrafficPhase>,
+    has_siblings: bool,
 ) {
     let bounds = config.bounds;
     window::limit_budget(bounds.windows);
@@ -292,6 +295,9 @@ fn run(
 
     runtime.block_on(async {
         tokio::task::spawn_local(pipeline.worker.pool.clone().run_upkeep());
+        if has_siblings {
+            pipeline.worker.pool.share_with_other_threads();
+        }
         if let Some(log_sender) = pipeline.worker.access_log.clone() {
             tokio::task::spawn_local(log_sender.keep());
         }

@@ -261,7 +261,8 @@ impl TargetDialer {
         Ok(Connected { stream: result?, address, rtt: begun.elapsed() })
     }
 
-    /// Whether the peer is far enough away that large transfers deserve their own connections.
+    /// Whether the peer is far enough away that its connections move between threads, and that
+    /// large transfers deserve their own.
     ///
     /// A slow connect is not proof, because a busy node also connects slowly. The kernel's
     /// round-trip time must therefore confirm it, but only in part: on a detour, the kernel
@@ -344,8 +345,9 @@ impl TargetDialer {
             }
         };
 
+        remote.is_distant = self.is_distant(endpoint, &*stream, rtt);
+        endpoint.learned.set_distance(remote.is_distant.then_some(rtt));
         if http2 {
-            remote.is_distant = self.is_distant(endpoint, &*stream, rtt);
             return Ok((
                 OpenedConnection::Http2(Box::new(Multiplexed::open(stream, remote).await?)),
                 rtt,
@@ -363,7 +365,7 @@ fn connect_failure(error: &io::Error) -> RequestFailure {
     if local { RequestFailure::Overloaded } else { RequestFailure::ConnectRefused }
 }
 
-/// The minimum round trip at which large transfers deserve their own connections.
+/// The minimum round trip of a distant peer.
 const MIN_DISTANT_RTT: Duration = Duration::from_millis(10);
 /// A connection attempt that is dropped after this time is treated as failed, because a round trip
 /// is usually shorter.

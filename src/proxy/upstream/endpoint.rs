@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Duration;
 
 use rustls::pki_types::DnsName;
 use tradewind_model::rule::target_trust::TargetTrust;
@@ -20,13 +21,14 @@ use crate::upstream::seen_certificates::SeenCertificates;
 use crate::upstream::shared_tests::SharedTests;
 use crate::upstream::sharing::{Reservation, Sharing};
 use crate::upstream::target_paths::TargetPaths;
+use crate::upstream::warmth::Warmth;
 
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     /// The endpoint's hash, cached because each request needs it twice. Input from clients is
     /// hashed with a random key, so they cannot cause collisions.
-    hash: u64,
+    pub(super) hash: u64,
     pub address: Arc<TargetAddress>,
     /// The replica to connect to, if the address has a host name.
     pub(crate) replica: Option<Arc<Replica>>,
@@ -82,12 +84,33 @@ pub struct Learned {
     round_trips: OnceLock<Box<RoundTrips>>,
     /// The limits to sharing HTTP/2 connections, also allocated lazily.
     sharing: OnceLock<Box<Sharing>>,
+    /// The round trip of the last new connection in milliseconds, or 0 if the peer is near.
+    distance_ms: AtomicU32,
+    warmth: OnceLock<Box<Warmth>>,
 }
 
 impl Learned {
     /// Returns the round trips from which the region of this target's parents is chosen.
     pub(crate) fn round_trips(&self) -> &RoundTrips {
         self.round_trips.get_or_init(Box::default)
+    }
+
+    /// The round trip to a distant peer. `None` if it is near.
+    #[inline]
+    pub(crate) fn distance(&self) -> Option<Duration> {
+        let distance_ms = self.distance_ms.load(Relaxed);
+        (distance_ms > 0).then(|| Duration::from_millis(distance_ms.into()))
+    }
+
+    pub(super) fn set_distance(&self, distance: Option<Duration>) {
+        let distance_ms = distance.map_or(0, |it| it.as_millis() as u32);
+        if self.distance_ms.load(Relaxed) != distance_ms {
+            self.distance_ms.store(distance_ms, Relaxed);
+        }
+    }
+
+    pub(crate) fn warmth(&self) -> &Warmth {
+        self.warmth.get_or_init(Box::default)
     }
 
     pub(crate) fn sharing(&self) -> &Sharing {

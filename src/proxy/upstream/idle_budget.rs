@@ -84,6 +84,10 @@ impl IdleBudget {
         self.peak.set(self.period_peak.replace(self.exchanges.get()));
     }
 
+    pub(super) fn has_room(&self) -> bool {
+        self.tally.idle_target_connections.get() < self.limit() as u64
+    }
+
     pub(super) fn is_exceeded(&self) -> bool {
         self.tally.idle_target_connections.get() > self.limit() as u64
     }

@@ -29,3 +29,4 @@ pub(crate) mod silence;
 pub(crate) mod stream;
 pub(crate) mod target_paths;
 pub mod tls;
+pub(crate) mod warmth;

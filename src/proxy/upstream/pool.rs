@@ -1,8 +1,9 @@
 //! The connection pool of a traffic thread: last in, first out.
 //!
-//! Threads share no connections. Connections bound to an authenticated client are kept in
-//! `connection_auth`. `background` opens connections to relays, `bulk` keeps requests away from
-//! large transfers, and `exclusive` serves requests that must not share a connection.
+//! Connections bound to an authenticated client are kept in `connection_auth`. `background` opens
+//! connections to relays, `bulk` keeps requests away from large transfers, and `exclusive` serves
+//! requests that must not share a connection. `takeover` moves idle connections between threads, and
+//! `spare` opens one in advance.
 //!
 //! Invariants:
 //! - An HTTP/1.1 connection with unread or unsent bytes is never reused.
@@ -16,7 +17,9 @@ mod bulk;
 mod exclusive;
 mod lease;
 mod silence;
+mod spare;
 mod splicing;
+pub(crate) mod takeover;
 mod upkeep;
 
 use std::cell::RefCell;
@@ -29,6 +32,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 use tradewind_model::rule::Scheme;
 
+use self::takeover::Offers;
 use crate::transport::failure::RequestFailure;
 use crate::upstream::connection_auth::BoundConnections;
 use crate::upstream::dial::{OpenedConnection, TargetDialer};
@@ -40,6 +44,7 @@ use crate::upstream::http2::connection::Multiplexed;
 use crate::upstream::http2::exchange::Http2Exchange;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::idle_connection::IdleConnection;
+use crate::upstream::remote::Remote;
 use crate::upstream::sharing::Usage;
 use crate::upstream::silence::SilenceWatcher;
 
@@ -48,6 +53,7 @@ pub(crate) struct ConnectionPool {
     idle: RefCell<ByEndpoint<Vec<IdleConnection>>>,
     /// Connections of targets that may speak HTTP/2.
     shared: RefCell<ByEndpoint<SharedState>>,
+    offers: Offers,
     dialer: TargetDialer,
     budget: Rc<IdleBudget>,
     pub(crate) watcher: SilenceWatcher,
@@ -73,6 +79,8 @@ pub(crate) struct Lease {
     pub(crate) reused: bool,
     /// How long the connection was idle before this lease.
     idle: Duration,
+    /// Whether the connection was a spare, which had carried no request.
+    was_spare: bool,
     /// Whether the connection must not be reused.
     spoilt: bool,
     endpoint: Endpoint,
@@ -96,6 +104,7 @@ impl ConnectionPool {
         Rc::new(ConnectionPool {
             idle: RefCell::default(),
             shared: RefCell::default(),
+            offers: Offers::default(),
             dialer,
             budget,
             watcher: SilenceWatcher::default(),
@@ -118,30 +127,38 @@ impl ConnectionPool {
             return Some(self.lease_shared(connection, to));
         }
 
-        let limit = &to.learned.idle_limit;
+        let taken = self.take_idle(to, repeatable, now)?;
+        let idle = taken.idle_time(now);
+        let mut lease = self.lease(Carrier::Http1(taken.connection), true, to);
+        lease.idle = idle;
+        lease.was_spare = taken.is_spare;
+        Some(lease)
+    }
+
+    /// Removes the newest HTTP/1.1 connection that is open, and safely within the target's idle
+    /// timeout.
+    #[inline]
+    fn take_idle(&self, to: &Endpoint, repeatable: bool, now: Instant) -> Option<IdleConnection> {
+        let learned = &*to.learned;
         let mut kept = self.idle.borrow_mut();
         let kept = kept.get_mut(to)?;
 
-        // Take the newest HTTP/1.1 connection that is open, and safely within the target's idle
-        // timeout.
         let mut has_checked_oldest = false;
         loop {
             let newest = kept.last()?;
             let idle = newest.idle_time(now);
 
-            if newest.is_safe(limit, repeatable, idle) {
+            if newest.is_safe(learned, repeatable, idle) {
                 let mut newest = kept.pop()?;
-                if newest.check_after(idle, limit, now) {
-                    let mut lease = self.lease(Carrier::Http1(newest.connection), true, to);
-                    lease.idle = idle;
-                    return Some(lease);
+                if newest.check_after(idle, learned, now) {
+                    return Some(newest);
                 }
             } else if has_checked_oldest {
                 // The others are not safe either, because they have been idle for longer.
                 return None;
             } else {
                 // If an older connection is still open, `check` raises the estimate of the timeout.
-                let oldest_open = kept.iter_mut().position(|older| older.check(limit, now));
+                let oldest_open = kept.iter_mut().position(|older| older.check(learned, now));
                 kept.drain(..oldest_open.unwrap_or(kept.len()));
                 has_checked_oldest = true;
             }
@@ -277,10 +294,11 @@ impl ConnectionPool {
             opened = self.dialer.open(to, for_tunnel).await;
         }
 
-        opened.inspect(|(connection, _)| {
-            let remote = connection.remote();
-            self.watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
-        })
+        opened.inspect(|(connection, _)| self.watch(connection.remote()))
+    }
+
+    fn watch(&self, remote: &Remote) {
+        self.watcher.add(&remote.watch, remote.path.clone(), remote.is_relay);
     }
 
     /// Frees the descriptors of idle connections. If this thread has none, gives the other threads
@@ -390,12 +408,22 @@ impl ConnectionPool {
         self.budget.exchange_begun();
         let endpoint = to.clone();
         let pool = self.clone();
-        Lease { carrier, reused, idle: Duration::ZERO, spoilt: false, endpoint, pool, owner: None }
+        Lease {
+            carrier,
+            reused,
+            idle: Duration::ZERO,
+            was_spare: false,
+            spoilt: false,
+            endpoint,
+            pool,
+            owner: None,
+        }
     }
 
-    fn put(&self, to: &Endpoint, connection: Box<Http1Connection>) {
+    #[inline]
+    fn put(&self, to: &Endpoint, connection: Box<Http1Connection>, since: Instant, is_spare: bool) {
         let mut idle = self.idle.borrow_mut();
-        let new = IdleConnection::new(connection, self.budget.guard());
+        let new = IdleConnection::new(connection, since, is_spare, self.budget.guard());
         match idle.get_mut(to) {
             Some(kept) => kept.push(new),
             None => drop(idle.insert(to.clone(), vec![new])),

@@ -17,14 +17,16 @@ use crate::upstream::stream::TargetStream;
 
 pub(super) struct RelayStream<T> {
     inner: T,
+    relay: Arc<NodePeer>,
     /// Resolves when the relay is revoked; `None` after that.
-    revocation: Option<Pin<Box<dyn Future<Output = ()>>>>,
+    revocation: Option<Revocation>,
 }
+
+type Revocation = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl<T: Unpin> RelayStream<T> {
     pub(super) fn new(inner: T, relay: Arc<NodePeer>) -> RelayStream<T> {
-        let revocation = Box::pin(async move { relay.revoked().await });
-        RelayStream { inner, revocation: Some(revocation) }
+        RelayStream { inner, revocation: Some(revocation_of(relay.clone())), relay }
     }
 
     /// Returns the inner stream, or an error if the relay has been revoked. A later revocation
@@ -42,6 +44,11 @@ impl<T: Unpin> RelayStream<T> {
 }
 
 impl<T: TargetStream> TargetStream for RelayStream<T> {
+    fn rebind(&mut self) -> io::Result<()> {
+        self.revocation = Some(revocation_of(self.relay.clone()));
+        self.inner.rebind()
+    }
+
     fn carrier(&self) -> Option<&TcpStream> {
         self.inner.carrier()
     }
@@ -93,4 +100,8 @@ impl<T: TargetStream> AsyncWrite for RelayStream<T> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.checked(cx)?.poll_shutdown(cx)
     }
+}
+
+fn revocation_of(relay: Arc<NodePeer>) -> Revocation {
+    Box::pin(async move { relay.revoked().await })
 }

@@ -1,12 +1,21 @@
 //! The byte stream of a connection to a target: TCP or TLS, possibly with a simulated distance.
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use std::io;
+use std::os::fd::AsFd;
+
+use tokio::io::{AsyncRead, AsyncWrite, Empty};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tradewind_platform::net::distance::Delayed;
 use tradewind_platform::net::tcp;
 
-pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin {
+pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin + Send {
+    /// Registers the stream's socket and timers with the current thread's runtime, after the stream
+    /// has moved from another thread.
+    fn rebind(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes dropping the stream reset the connection instead of closing it (RFC 9293, section
     /// 3.5.2).
     fn reset_on_drop(&mut self) {}
@@ -29,6 +38,11 @@ pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin {
 }
 
 impl<T: TargetStream> TargetStream for Delayed<T> {
+    fn rebind(&mut self) -> io::Result<()> {
+        self.renew_timers();
+        self.inner_mut().rebind()
+    }
+
     fn carrier(&self) -> Option<&TcpStream> {
         self.inner().carrier()
     }
@@ -42,7 +56,14 @@ impl<T: TargetStream> TargetStream for Delayed<T> {
     }
 }
 
+impl TargetStream for Empty {}
+
 impl TargetStream for TcpStream {
+    fn rebind(&mut self) -> io::Result<()> {
+        *self = TcpStream::from_std(self.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
+    }
+
     fn carrier(&self) -> Option<&TcpStream> {
         Some(self)
     }
@@ -62,6 +83,10 @@ impl TargetStream for TcpStream {
 }
 
 impl<T: TargetStream> TargetStream for TlsStream<T> {
+    fn rebind(&mut self) -> io::Result<()> {
+        self.get_mut().0.rebind()
+    }
+
     fn carrier(&self) -> Option<&TcpStream> {
         self.get_ref().0.carrier()
     }
@@ -76,6 +101,10 @@ impl<T: TargetStream> TargetStream for TlsStream<T> {
 }
 
 impl<T: TargetStream + ?Sized> TargetStream for Box<T> {
+    fn rebind(&mut self) -> io::Result<()> {
+        (**self).rebind()
+    }
+
     fn carrier(&self) -> Option<&TcpStream> {
         (**self).carrier()
     }

@@ -163,6 +163,10 @@ impl<T: TargetStream> ClosingTls<T> {
 }
 
 impl<T: TargetStream> TargetStream for ClosingTls<T> {
+    fn rebind(&mut self) -> io::Result<()> {
+        self.stream.rebind()
+    }
+
     fn carrier(&self) -> Option<&TcpStream> {
         self.stream.carrier()
     }

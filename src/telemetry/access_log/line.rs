@@ -224,6 +224,10 @@ pub(crate) fn write(
         Some(overhead) => json_text::millis(overhead, line),
         None => line.extend_from_slice(b"null"),
     }
+    if let Some(connecting) = record.connecting {
+        line.extend_from_slice(b",\"connect_ms\":");
+        json_text::millis(connecting, line);
+    }
     line.extend_from_slice(if record.outcome.is_complete() && !record.is_cut_off {
         b",\"complete\":true}\n".as_slice()
     } else {

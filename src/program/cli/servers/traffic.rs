@@ -11,7 +11,7 @@ use tradewind_model::rule::ports::NamedPort;
 use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::store::Certificates;
-use tradewind_proxy::exchange::bounds::{DEFAULT_STREAMS, MAX_STREAMS};
+use tradewind_proxy::exchange::bounds::{DEFAULT_STREAMS, MAX_STREAMS, SPARE_CONNECTIONS};
 use tradewind_proxy::exchange::shedding;
 use tradewind_rules::syntax::quantity::{parse_duration, parse_size};
 use tradewind_telemetry::request_metrics::MetricOptions;
@@ -142,6 +142,10 @@ pub(crate) struct TrafficArguments {
     /// 0 means no limit [default: 4096 or 256 per thread, plus the recent peak of concurrent requests]
     #[arg(long, env = "TRADEWIND_MAX_IDLE_TARGET_CONNECTIONS", value_name = "N")]
     max_idle_target_connections: Option<usize>,
+    /// The maximum number of distant addresses for which a connection is opened ahead of the next
+    /// request. 0 turns this off
+    #[arg(long, env = "TRADEWIND_SPARE_CONNECTIONS", value_name = "N", default_value_t = SPARE_CONNECTIONS)]
+    spare_connections: usize,
     /// The maximum number of concurrent requests; excess requests are rejected with 503. 0 means
     /// no limit
     #[arg(
@@ -240,6 +244,7 @@ impl TrafficArguments {
                 idle_connections: self
                     .max_idle_target_connections
                     .map(|most| if most == 0 { usize::MAX } else { most }),
+                spare_connections: Some(self.spare_connections),
                 streams: Some(self.max_streams),
                 requests: Some(requests),
                 memory,

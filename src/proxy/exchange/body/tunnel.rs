@@ -33,7 +33,6 @@ use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::splice::tunnel::{SharedEnd, TunnelCopyError, TunnelEnd, copy};
 use crate::transport::upload_stall::UploadStall;
-use crate::upstream::http1::connection::TargetStream;
 use crate::upstream::silence::Watched;
 
 /// The response with which a PostgreSQL server agrees to TLS.

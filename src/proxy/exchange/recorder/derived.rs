@@ -58,6 +58,9 @@ impl RequestRecorder {
     pub(crate) fn adopt_attempt(&self, attempt: &RequestRecorder, target: usize) {
         self.target.set(target);
         self.relay.set(attempt.relay.take());
+        if let Some(waited) = attempt.record.borrow().connecting {
+            *self.record.borrow_mut().connecting.get_or_insert_default() += waited;
+        }
     }
 
     /// Takes over the attempts, the timing and the target of the cache fetch that this request has
@@ -68,6 +71,7 @@ impl RequestRecorder {
         record.attempts += fetched.attempts;
         record.hedge = fetched.hedge.or(record.hedge);
         record.is_overflow |= fetched.is_overflow;
+        record.connecting = fetched.connecting;
         record.overhead = fetched.overhead;
         record.no_retry = fetched.no_retry;
         record.responded = fetched.responded;

@@ -254,7 +254,7 @@ impl Sender<'_> {
         let mut lease = match self.kept_connection(connection, usage, plan, begun) {
             Some(kept) => kept,
             None => {
-                let opened = Box::pin(self.open_connection(usage, plan)).await?;
+                let opened = Box::pin(self.open_connection(connection, usage, plan)).await?;
                 begun = Instant::now();
                 opened
             }
@@ -336,13 +336,25 @@ impl Sender<'_> {
         Connector::new(self.context()).kept_connection(connection, usage, is_repeatable, now)
     }
 
-    /// Opens a connection to the next hop. If the rule has the default `timeouts.connect`, the wait
-    /// may exceed it, until tests find a connection, path or target that works.
+    /// Opens a connection to the next hop, unless another thread has an idle one. If the rule has the
+    /// default `timeouts.connect`, the wait may exceed it, until tests find a connection, path or
+    /// target that works.
     async fn open_connection(
         &mut self,
+        connection: ConnectionReuse,
         usage: Usage,
         plan: &Plan<'_>,
     ) -> Result<Lease, SendFailure> {
+        if self.attempt.next_hop().learned.distance().is_some() {
+            let is_repeatable = self.body.is_repeatable(plan.retries());
+            let connector = Connector::new(self.context());
+            if let Some(lease) =
+                connector.other_threads_connection(connection, usage, is_repeatable).await
+            {
+                return Ok(lease);
+            }
+        }
+
         let limit = self.attempt.route.payload.policy.timeouts.connect.min(self.attempt.longest);
         let begun = Instant::now();
         let until = self.context().head_deadline().min(begun + limit);
@@ -360,6 +372,7 @@ impl Sender<'_> {
         };
         let ended = Instant::now();
         self.wait_times.add(ended - begun);
+        self.exchange.recorder.waited_for_connection(ended - begun);
 
         match opened {
             Ok(Ok((mut lease, round_trip))) => {

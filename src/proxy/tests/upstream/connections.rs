@@ -1,10 +1,9 @@
 //! Connections to targets over a simulated stream, which does what real ones do at a time that the
 //! test chooses.
 
-use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::{assert_matches, io};
 
@@ -15,6 +14,7 @@ use http_body_util::combinators::BoxBody;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tradewind_model::lock::Locked;
 
 use crate::transport::exchange_error::ExchangeError;
 use crate::upstream::http1::connection::{Http1Connection, TargetStream};
@@ -37,7 +37,7 @@ struct MockState {
 }
 
 #[derive(Clone, Default)]
-struct MockStream(Rc<RefCell<MockState>>);
+struct MockStream(Arc<Mutex<MockState>>);
 
 impl TargetStream for MockStream {}
 
@@ -47,7 +47,7 @@ impl AsyncRead for MockStream {
         _: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.0.locked();
         if state.quiet || (state.incoming.is_empty() && !state.cut) {
             return Poll::Pending;
         }
@@ -62,7 +62,7 @@ impl AsyncWrite for MockStream {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.0.borrow_mut();
+        let mut state = self.0.locked();
         if state.cut {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
@@ -71,7 +71,7 @@ impl AsyncWrite for MockStream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.0.locked();
         state.flushed.append(&mut state.held);
         Poll::Ready(Ok(()))
     }
@@ -117,7 +117,7 @@ async fn upload_is_flushed_before_waiting_for_more_data() {
     for text in ["hello", "there"] {
         send(&sender, text).await;
         assert!(poll_status(&mut connection).await.is_none());
-        let state = stream.0.borrow();
+        let state = stream.0.locked();
         let flushed = String::from_utf8_lossy(&state.flushed);
         assert!(flushed.ends_with(&format!("\r\n5\r\n{text}\r\n")), "as TLS holds it: {flushed:?}");
         assert_eq!(state.held, b"");
@@ -128,18 +128,19 @@ async fn upload_is_flushed_before_waiting_for_more_data() {
 async fn early_response_is_read_after_write_error() {
     let (mut connection, stream, sender) = uploading().await;
     // The target has responded and closed the connection, but the write error is seen first.
-    (stream.0.borrow_mut().cut, stream.0.borrow_mut().quiet) = (true, true);
+    stream.0.locked().cut = true;
+    stream.0.locked().quiet = true;
     send(&sender, "hello").await;
     assert!(poll_status(&mut connection).await.is_none(), "it may have said why");
-    stream.0.borrow_mut().quiet = false;
-    stream.0.borrow_mut().incoming = b"HTTP/1.1 413 Too Much\r\ncontent-length: 0\r\n\r\n".into();
+    stream.0.locked().quiet = false;
+    stream.0.locked().incoming = b"HTTP/1.1 413 Too Much\r\ncontent-length: 0\r\n\r\n".into();
     assert_matches!(poll_status(&mut connection).await, Some(Ok(413)));
 }
 
 #[tokio::test]
 async fn write_error_without_response_fails_request() {
     let (mut connection, stream, sender) = uploading().await;
-    stream.0.borrow_mut().cut = true;
+    stream.0.locked().cut = true;
     send(&sender, "hello").await;
     assert_matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended)));
     assert!(connection.take_unsent().is_none(), "something was sent");
@@ -149,7 +150,8 @@ async fn write_error_without_response_fails_request() {
 async fn stale_connection_fails_immediately_with_body_unsent() {
     // Nothing was sent, so there is no response to wait for.
     let stream = MockStream::default();
-    (stream.0.borrow_mut().cut, stream.0.borrow_mut().quiet) = (true, true);
+    stream.0.locked().cut = true;
+    stream.0.locked().quiet = true;
     let (mut connection, _sender) = upload(&stream);
     assert_matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended)));
     assert!(connection.take_unsent().is_some(), "the body is as it was");

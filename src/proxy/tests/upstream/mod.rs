@@ -20,3 +20,4 @@ mod stalled_uploads;
 pub(super) mod targets;
 mod targets_tls;
 mod unread_bodies;
+mod warm_connections;

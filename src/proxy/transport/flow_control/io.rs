@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::output::Output;
-use super::streams::FlowControl;
+use super::streams::{FlowControl, FlowHistory};
 use crate::transport::http2_frames::{DATA, END_STREAM, FrameScanner, PREFACE_BYTES};
 use crate::transport::stalls;
 
@@ -50,6 +50,13 @@ pub(crate) struct FlowControlled<T> {
     is_corked: bool,
 }
 
+/// The state of a `FlowControlled` without open streams, with which another thread can continue.
+pub(crate) struct SavedFlow {
+    history: FlowHistory,
+    received: FrameScanner,
+    output: Output,
+}
+
 impl<T> FlowControlled<T> {
     /// Wraps a new connection to a server.
     pub(crate) fn to_server(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
@@ -81,6 +88,18 @@ impl<T> FlowControlled<T> {
 
     pub(crate) fn into_inner(self) -> T {
         self.inner
+    }
+
+    pub(crate) fn into_saved(self) -> (T, SavedFlow) {
+        let FlowControlled { inner, flow_control, received, output, .. } = self;
+        (inner, SavedFlow { history: flow_control.save(), received, output })
+    }
+
+    /// Makes a new wrapper continue a saved connection.
+    pub(crate) fn restore(&mut self, saved: SavedFlow) {
+        self.flow_control.restore(&saved.history);
+        self.received = saved.received;
+        self.output = saved.output;
     }
 
     /// Defers all flushes until `poll_uncork`.

@@ -20,7 +20,7 @@ pub(super) const MAX_LATE_FRAMES: usize = 65_536;
 const MAX_STREAM: u32 = (1 << 31) - 1;
 
 /// Counts how much of h2's lifetime limits a connection has used.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct LifetimeUsage {
     /// The limit of stream errors with which h2 must be configured. A limit is needed because h2
     /// queues a reset for each error, even if the peer reads nothing.
@@ -42,6 +42,14 @@ impl LifetimeUsage {
     /// Whether new streams should use another connection.
     pub(crate) fn is_worn(&self) -> bool {
         self.is_worn.get()
+    }
+
+    /// Continues the counts of `earlier`.
+    pub(super) fn restore(&self, earlier: &LifetimeUsage) {
+        self.errors.swap(&earlier.errors);
+        self.empty_frames.swap(&earlier.empty_frames);
+        self.late_frames.swap(&earlier.late_frames);
+        self.is_worn.swap(&earlier.is_worn);
     }
 
     pub(super) fn sent_reset(&self, reason: Reason) {

@@ -62,7 +62,7 @@ pub(crate) struct FlowControl {
     pub(crate) usage: LifetimeUsage,
     /// Small DATA frames since the last compaction.
     small_frames: Cell<u32>,
-    opened: Instant,
+    opened: Cell<Instant>,
     /// The time that the peer took to acknowledge the first SETTINGS frame.
     round_trip: Cell<Option<Duration>>,
     /// The connection's part of the thread's budget for windows, if the peer is a client. Only
@@ -78,6 +78,15 @@ pub(crate) struct FlowControl {
     updates: RefCell<Vec<(u32, u32)>>,
     /// The task that writes to the connection.
     writer: RefCell<Waker>,
+}
+
+/// What a `FlowControl` without open streams knows about its connection.
+pub(super) struct FlowHistory {
+    usage: LifetimeUsage,
+    opened: Instant,
+    round_trip: Option<Duration>,
+    message_frames: u64,
+    newest: u32,
 }
 
 /// A stream on which the peer may still send.
@@ -113,7 +122,7 @@ impl FlowControl {
         Rc::new(FlowControl {
             usage: LifetimeUsage::new(client.is_some()),
             small_frames: Cell::new(0),
-            opened: Instant::now(),
+            opened: Cell::new(Instant::now()),
             round_trip: Cell::new(None),
             client,
             receiving: RefCell::default(),
@@ -122,6 +131,24 @@ impl FlowControl {
             updates: RefCell::default(),
             writer: RefCell::new(Waker::noop().clone()),
         })
+    }
+
+    pub(super) fn save(&self) -> FlowHistory {
+        FlowHistory {
+            usage: self.usage.clone(),
+            opened: self.opened.get(),
+            round_trip: self.round_trip.get(),
+            message_frames: self.message_frames.get(),
+            newest: self.newest.get(),
+        }
+    }
+
+    pub(super) fn restore(&self, history: &FlowHistory) {
+        self.usage.restore(&history.usage);
+        self.opened.set(history.opened);
+        self.round_trip.set(history.round_trip);
+        self.message_frames.set(history.message_frames);
+        self.newest.set(history.newest);
     }
 
     /// The number of received DATA and HEADERS frames.
@@ -154,7 +181,7 @@ impl FlowControl {
             DATA => is_within_limits = self.spend(frame.stream, payload, padding),
             RESET => self.close(frame.stream),
             SETTINGS if frame.flags & ACK != 0 && self.round_trip.get().is_none() => {
-                self.round_trip.set(Some(self.opened.elapsed()));
+                self.round_trip.set(Some(self.opened.get().elapsed()));
             }
             _ => {}
         }

@@ -32,7 +32,7 @@ use crate::transport::splice::pipe::MIN_SPLICED_BYTES;
 use crate::transport::splice::upload::SplicedUpload;
 use crate::upstream::idle_limit::RoundTrip;
 use crate::upstream::path::LOST_AFTER_MISSES;
-use crate::upstream::remote::Remote;
+use crate::upstream::remote::{DetachedStream, Remote};
 use crate::upstream::silence::Watched;
 pub(crate) use crate::upstream::stream::TargetStream;
 
@@ -56,7 +56,7 @@ pub(crate) struct Http1Connection<B = RequestBody> {
     /// Whether the target keeps the connection open.
     keeps: bool,
     /// How long and how often the connection may be reused.
-    reuse_limits: ReuseLimits,
+    pub(in crate::upstream) reuse_limits: ReuseLimits,
     pub(crate) round_trip: RoundTrip,
     pub(crate) remote: Remote,
     /// How many bytes of a body to read at once.
@@ -65,6 +65,25 @@ pub(crate) struct Http1Connection<B = RequestBody> {
     broken: Option<ExchangeError>,
     /// The task that reads the response while another task sends the request.
     reader: Option<Waker>,
+}
+
+/// An idle HTTP/1.1 connection on its way to another thread.
+pub(in crate::upstream) struct DetachedHttp1 {
+    stream: DetachedStream,
+    reuse_limits: ReuseLimits,
+    round_trip: RoundTrip,
+}
+
+impl DetachedHttp1 {
+    pub(in crate::upstream) fn attach(self) -> std::io::Result<Http1Connection> {
+        let DetachedHttp1 { stream, reuse_limits, round_trip } = self;
+        let (stream, remote) = stream.attach()?;
+        Ok(Http1Connection {
+            reuse_limits,
+            round_trip,
+            ..Http1Connection::to(stream, remote, Duration::ZERO)
+        })
+    }
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
@@ -111,9 +130,10 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             && !self.remote.watch.is_ended()
     }
 
-    /// Whether the target has announced a keep-alive timeout.
-    pub(crate) fn has_announced_limit(&self) -> bool {
-        self.reuse_limits.are_announced()
+    /// Prepares a clean connection for another thread.
+    pub(in crate::upstream) fn detach(self) -> DetachedHttp1 {
+        let Http1Connection { stream, remote, reuse_limits, round_trip, .. } = self;
+        DetachedHttp1 { stream: DetachedStream::new(stream, remote), reuse_limits, round_trip }
     }
 
     /// Whether another exchange may begin: the last one is complete, and the target has neither

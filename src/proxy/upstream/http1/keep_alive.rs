@@ -19,7 +19,7 @@ pub(super) struct KeepAliveHeader {
 
 /// Until when and how often a connection may be reused.
 #[derive(Debug)]
-pub(super) struct ReuseLimits {
+pub(in crate::upstream) struct ReuseLimits {
     /// The usable part of the target's timeout; `None` if it has announced none.
     usable: Option<Duration>,
     until: Option<Instant>,
@@ -56,9 +56,19 @@ impl ReuseLimits {
     pub(super) const UNLIMITED: ReuseLimits =
         ReuseLimits { usable: None, until: None, requests: u32::MAX, all_read: false };
 
-    /// Whether the target has announced a timeout.
-    pub(super) fn are_announced(&self) -> bool {
-        self.usable.is_some()
+    /// For how long an idle connection can be used, if the target has announced a timeout.
+    pub(in crate::upstream) fn announced(&self) -> Option<Duration> {
+        self.usable
+    }
+
+    /// The end of the connection's use, unless a response extends it.
+    pub(in crate::upstream) fn until(&self) -> Option<Instant> {
+        self.until
+    }
+
+    /// Limits a connection that has had no response yet.
+    pub(in crate::upstream) fn expire_at(&mut self, until: Instant) {
+        self.until = Some(until);
     }
 
     pub(super) fn allow_reuse(&self, now: Instant) -> bool {
@@ -96,10 +106,8 @@ impl ReuseLimits {
     /// That is known only if the socket had been drained. Otherwise the bytes may have waited for a
     /// slow client while the target's timeout was running.
     pub(super) fn read(&mut self, now: impl FnOnce() -> Instant) {
-        if let Some(usable) = self.usable
-            && self.all_read
-        {
-            self.until = Some(now() + usable);
+        if self.all_read {
+            self.until = self.usable.map(|usable| now() + usable);
         }
         self.all_read = false;
     }

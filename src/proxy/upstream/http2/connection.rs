@@ -4,36 +4,32 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use h2::client::{Builder, SendRequest};
+use h2::client::{Builder, Connection, SendRequest};
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
-use tradewind_platform::net::tcp;
 
 use super::bulk::BulkLoad;
 use super::driver::{Driven, Http2Driver};
+use super::layers::{DetachedLayers, Layers, LentStream};
 use super::line_quality::LineQuality;
 use super::liveness::ConnectionLiveness;
-use super::observed::ScannedStream;
 use super::pings::Pings;
-use super::read_buffer::ReadBuffer;
-use super::resettable::Resettable;
 use super::settings::{PeerSettings, UNKNOWN_LIMIT};
 use super::streams::StreamTracker;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::headers::RESPONSE_HEAD_BYTES;
-use crate::transport::flow_control::cork::Corkable;
-use crate::transport::flow_control::io::FlowControlled;
 use crate::transport::flow_control::lifetime_usage::REMEMBERED_RESETS;
 use crate::transport::flow_control::streams::{FlowControl, H2_STREAM_WINDOW, connection_window};
 use crate::upstream::idle_budget::{IdleBudget, IdleGuard};
 use crate::upstream::remote::Remote;
 use crate::upstream::sharing::Usage;
-use crate::upstream::silence::Watched;
 use crate::upstream::stream::TargetStream;
 
 pub(crate) struct Multiplexed {
@@ -64,62 +60,69 @@ pub(crate) struct Multiplexed {
     pub(in crate::upstream) is_extra: bool,
 }
 
+/// An idle HTTP/2 connection on its way to another thread.
+pub(in crate::upstream) struct DetachedHttp2 {
+    connection: Connection<LentStream>,
+    sender: SendRequest<Bytes>,
+    pings: Pings,
+    layers: DetachedLayers,
+    opened: Instant,
+    idle_since: Instant,
+}
+
+impl DetachedHttp2 {
+    pub(in crate::upstream) fn attach(self) -> io::Result<Multiplexed> {
+        let DetachedHttp2 { connection, sender, mut pings, layers, opened, idle_since } = self;
+        let (layers, remote) = layers.attach()?;
+        pings.renew_timer();
+
+        let attached =
+            Multiplexed::start(Driven { connection, pings, layers }, sender, remote, opened);
+        attached.idle_since.set(idle_since);
+        Ok(attached)
+    }
+}
+
 impl Multiplexed {
     /// Begins HTTP/2 with a target that is known to speak it.
     pub(crate) async fn open(
         stream: Box<dyn TargetStream>,
         remote: Remote,
     ) -> Result<Multiplexed, RequestFailure> {
-        // Limit the socket's send queue, and note its addresses for measuring the line.
-        let mut addresses = None;
-        if let Some(socket) = stream.carrier() {
-            tcp::limit_unsent(socket);
-            if remote.is_end_to_end {
-                addresses = socket.local_addr().ok().zip(socket.peer_addr().ok());
-            }
-        }
-
-        let settings = Rc::<PeerSettings>::default();
-        let streams = Rc::<RefCell<StreamTracker>>::default();
-        let flow_control = FlowControl::new();
-        let exchanges = Rc::<Cell<usize>>::default();
-
-        // Wrap the stream in its layers, and let h2 perform the handshake.
-        let read_buffer = stream.socket().map(|_| ReadBuffer::default());
-        let (stream, socket) =
-            Resettable::new(Box::new(Watched::new(stream, remote.watch.clone())), read_buffer);
-        let liveness =
-            ConnectionLiveness::new(socket, flow_control.clone(), &remote, exchanges.clone());
-        let transport = Corkable::new(FlowControlled::to_server(stream, flow_control.clone()));
-        let stream = ScannedStream::new(
-            transport.clone(),
-            settings.clone(),
-            streams.clone(),
-            liveness.clone(),
-        );
-        let (sender, mut connection) = builder(&flow_control)
-            .handshake(stream)
+        let layers = Layers::new(stream, &remote);
+        let builder = builder(&layers.flow_control);
+        let mut handshake = pin!(builder.handshake(LentStream));
+        let (sender, mut connection) = poll_fn(|cx| layers.lend(|| handshake.as_mut().poll(cx)))
             .await
             .map_err(|_| RequestFailure::ConnectRefused)?;
 
-        // Start the tasks that drive and watch the connection.
         let pings =
             connection.ping_pong().expect("nothing else has taken it from a new connection");
-        let driver = Http2Driver::new(Driven {
-            connection,
-            transport,
-            pings: Pings::new(pings, remote.is_relay),
-            settings: settings.clone(),
-            flow_control: flow_control.clone(),
-            exchanges: exchanges.clone(),
-        });
+        let driven = Driven { connection, pings: Pings::new(pings, remote.is_relay), layers };
+        Ok(Multiplexed::start(driven, sender, remote, Instant::now()))
+    }
 
-        let opened = Instant::now();
-        Ok(Multiplexed {
+    /// Starts the tasks that drive and watch the connection.
+    fn start(
+        driven: Driven,
+        sender: SendRequest<Bytes>,
+        remote: Remote,
+        opened: Instant,
+    ) -> Multiplexed {
+        let layers = &driven.layers;
+        let bulk = BulkLoad::new(remote.is_distant, LineQuality::between(layers.addresses));
+        let settings = layers.settings.clone();
+        let streams = layers.streams.clone();
+        let flow_control = layers.flow_control.clone();
+        let liveness = layers.liveness.clone();
+        let exchanges = layers.exchanges.clone();
+
+        let driver = Http2Driver::new(driven);
+        Multiplexed {
             _in_use: spawn_tasks(driver.clone(), liveness.clone()),
             sender,
             driver,
-            bulk: BulkLoad::new(remote.is_distant, LineQuality::between(addresses)),
+            bulk,
             is_extra: false,
             settings,
             streams,
@@ -134,7 +137,33 @@ impl Multiplexed {
             spoilt: Cell::new(false),
             usage: Rc::new(Cell::new(Usage::Shared)),
             remote,
+        }
+    }
+
+    /// Whether the connection is idle, and could serve the next request of any thread.
+    pub(in crate::upstream) fn is_movable(&self) -> bool {
+        !self.has_exchanges()
+            && self.has_capacity()
+            && self.streams.borrow().is_empty()
+            && self.liveness.is_settled()
+    }
+
+    /// Prepares a connection that `is_movable` for another thread, and ends it on this one.
+    pub(in crate::upstream) fn detach(&self) -> Option<DetachedHttp2> {
+        let Driven { connection, pings, layers } = self.driver.take()?;
+        Some(DetachedHttp2 {
+            connection,
+            sender: self.sender.clone(),
+            pings,
+            layers: layers.detach(self.remote.clone())?,
+            opened: self.opened,
+            idle_since: self.idle_since.get(),
         })
+    }
+
+    /// Whether the connection has never carried a request.
+    pub(in crate::upstream) fn is_unused(&self) -> bool {
+        !self.has_exchanges() && self.streams.borrow().newest == 0
     }
 
     /// Whether the connection can take new exchanges, regardless of its stream limit.
@@ -190,8 +219,9 @@ impl Multiplexed {
         self.opened.elapsed()
     }
 
-    /// Sets the budget that the connection is charged to whenever it is idle.
+    /// Charges an idle connection to `budget`, now and whenever it is idle again.
     pub(in crate::upstream) fn count_in(&mut self, budget: Rc<IdleBudget>) {
+        self.counted.replace(Some(budget.guard()));
         self.budget = Some(budget);
     }
 

@@ -16,12 +16,9 @@ use std::task::{Context, Poll, Waker};
 
 use h2::client::Connection;
 
-use super::observed::ScannedStream;
+use super::layers::{Layers, LentStream};
 use super::pings::Pings;
-use super::resettable::Resettable;
-use super::settings::{PeerSettings, UNKNOWN_LIMIT};
-use crate::transport::flow_control::cork::Corkable;
-use crate::transport::flow_control::streams::FlowControl;
+use super::settings::UNKNOWN_LIMIT;
 
 /// An h2 connection that can be polled by its own task and by the tasks of its requests.
 pub(super) struct Http2Driver {
@@ -35,16 +32,14 @@ pub(super) struct Http2Driver {
 
 /// The parts of an open connection that are needed to poll it.
 pub(super) struct Driven {
-    pub(super) connection: Connection<ScannedStream<Corkable<Resettable>>>,
-    pub(super) transport: Corkable<Resettable>,
+    pub(super) connection: Connection<LentStream>,
     pub(super) pings: Pings,
-    pub(super) settings: Rc<PeerSettings>,
-    pub(super) flow_control: Rc<FlowControl>,
-    pub(super) exchanges: Rc<Cell<usize>>,
+    pub(super) layers: Layers,
 }
 
 impl Http2Driver {
     pub(super) fn new(driven: Driven) -> Rc<Http2Driver> {
+        driven.note_stream_limit();
         Rc::new(Http2Driver {
             driven: RefCell::new(Some(driven)),
             task: RefCell::new(Waker::noop().clone()),
@@ -58,7 +53,7 @@ impl Http2Driver {
             self.task.borrow_mut().clone_from(cx.waker());
             self.poll_corked(cx);
 
-            match self.driven.borrow().as_ref().map(|driven| driven.transport.poll_uncork(cx)) {
+            match self.driven.borrow().as_ref().map(|driven| driven.layers.poll_uncork(cx)) {
                 None | Some(Poll::Ready(Err(_))) => Poll::Ready(()),
                 Some(_) => Poll::Pending,
             }
@@ -69,10 +64,15 @@ impl Http2Driver {
 
     /// Drops the connection and discards its unsent data.
     pub(super) fn end(&self) {
-        if let Some(driven) = self.driven.take() {
-            driven.settings.close();
-            self.task.borrow().wake_by_ref();
-        }
+        self.take();
+    }
+
+    /// Stops driving the connection, and returns it unless it has ended.
+    pub(super) fn take(&self) -> Option<Driven> {
+        let driven = self.driven.take()?;
+        driven.layers.settings.close();
+        self.task.borrow().wake_by_ref();
+        Some(driven)
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -115,15 +115,19 @@ impl Http2Driver {
 
 impl Driven {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.transport.cork();
-        self.pings.poll(self.exchanges.get() == 0, cx);
-        let polled = Pin::new(&mut self.connection).poll(cx);
+        self.layers.cork();
+        self.pings.poll(self.layers.exchanges.get() == 0, cx);
+        let polled = self.layers.lend(|| Pin::new(&mut self.connection).poll(cx));
 
-        self.pings.received(self.flow_control.message_frames());
+        self.pings.received(self.layers.flow_control.message_frames());
+        self.note_stream_limit();
+        polled.map(drop)
+    }
+
+    fn note_stream_limit(&self) {
         let limit = self.connection.max_concurrent_send_streams();
         if limit != UNKNOWN_LIMIT {
-            self.settings.set_max_streams(limit);
+            self.layers.settings.set_max_streams(limit);
         }
-        polled.map(drop)
     }
 }

@@ -137,6 +137,11 @@ impl ConnectionLiveness {
         }
     }
 
+    /// Whether nothing is in doubt that only this thread could follow up.
+    pub(super) fn is_settled(&self) -> bool {
+        !self.may_hold_abandoned() && self.watch.pinged.get().is_none()
+    }
+
     fn may_hold_abandoned(&self) -> bool {
         self.delivered.get() < self.abandoned.get() && self.socket.is_open()
     }
@@ -189,11 +194,13 @@ mod tests {
     use super::*;
     use crate::upstream::endpoint::Endpoint;
     use crate::upstream::http2::resettable::Resettable;
+    use crate::upstream::silence::Watched;
 
     /// The connection of a detour with so many other exchanges, which has just sent a PING.
     fn pinged(others: usize) -> (Rc<ConnectionLiveness>, Resettable) {
         let detour = Endpoint::of_detour(([127, 0, 0, 1], 1).into(), "iad", "sin");
-        let (stream, socket) = Resettable::new(Box::new(tokio::io::duplex(1).0), None);
+        let (stream, socket) =
+            Resettable::new(Watched::new(Box::new(tokio::io::duplex(1).0), Rc::default()), None);
         let exchanges = Rc::new(Cell::new(others));
         let remote = Remote { path: NetworkPath::new(detour.learned), ..Remote::default() };
         let liveness = ConnectionLiveness::new(socket, FlowControl::new(), &remote, exchanges);

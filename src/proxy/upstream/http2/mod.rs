@@ -1,6 +1,6 @@
 //! The client side of HTTP/2.
 //!
-//! - `connection` is what the pool keeps, and `driver` performs its I/O.
+//! - `connection` is what the pool keeps, and `driver` performs its I/O through `layers`.
 //! - `exchange` sends one request. `upload` sends its body, `sent_copy` keeps that for a retry, and
 //!   `received` reads the response body.
 //! - `cookies` splits a cookie that is too long for one field.
@@ -14,6 +14,7 @@ pub(crate) mod connection;
 mod cookies;
 mod driver;
 pub(crate) mod exchange;
+mod layers;
 mod line_quality;
 mod liveness;
 mod observed;

@@ -17,10 +17,18 @@ use crate::transport::http2_frames::FrameScanner;
 /// A stream whose HTTP/2 frames are scanned. It must wrap the connection before the first byte is
 /// sent.
 pub(super) struct ScannedStream<T> {
-    inner: T,
+    pub(super) inner: T,
     settings: Rc<PeerSettings>,
     streams: Rc<RefCell<StreamTracker>>,
     liveness: Rc<ConnectionLiveness>,
+    received: FrameScanner,
+    sent: FrameScanner,
+}
+
+/// The state of a `ScannedStream` without open streams, with which another thread can continue.
+pub(super) struct SavedScan {
+    has_read: bool,
+    newest_stream: u32,
     received: FrameScanner,
     sent: FrameScanner,
 }
@@ -35,6 +43,22 @@ impl<T> ScannedStream<T> {
         let received = FrameScanner::of_server();
         let sent = FrameScanner::of_client();
         ScannedStream { inner, settings, streams, liveness, received, sent }
+    }
+
+    pub(super) fn into_saved(self) -> (T, SavedScan) {
+        let ScannedStream { inner, settings, streams, received, sent, .. } = self;
+        let newest_stream = streams.borrow().newest;
+        (inner, SavedScan { has_read: settings.reads() > 0, newest_stream, received, sent })
+    }
+
+    /// Makes a new wrapper continue a saved connection.
+    pub(super) fn restore(&mut self, saved: SavedScan) {
+        if saved.has_read {
+            self.settings.read();
+        }
+        self.streams.borrow_mut().newest = saved.newest_stream;
+        self.received = saved.received;
+        self.sent = saved.sent;
     }
 
     fn scan_sent(&mut self, bytes: &[u8]) -> io::Result<()> {

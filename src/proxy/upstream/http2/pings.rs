@@ -46,6 +46,11 @@ impl Pings {
         }
     }
 
+    /// Replaces the timer with one of the current runtime.
+    pub(super) fn renew_timer(&mut self) {
+        self.timer = Timer::new(self.due());
+    }
+
     /// Brings the next ping forward, unless the peer sends something by itself.
     pub(super) fn request_acknowledgement(&mut self) {
         if !std::mem::replace(&mut self.needs_acknowledgement, true) {

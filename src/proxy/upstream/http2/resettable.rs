@@ -9,9 +9,10 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::read_buffer::ReadBuffer;
+use crate::upstream::silence::Watched;
 use crate::upstream::stream::TargetStream;
 
-/// The stream that h2 owns. Dropping it without an orderly shutdown resets the connection.
+/// The lowest layer below h2. Dropping it without an orderly shutdown resets the connection.
 pub(super) struct Resettable {
     handle: Rc<ResetHandle>,
     is_shut_down: bool,
@@ -22,19 +23,24 @@ pub(super) struct Resettable {
 /// Lets other tasks inspect and reset a `Resettable` stream.
 pub(super) struct ResetHandle {
     /// The underlying stream, or `None` once the connection has ended.
-    stream: RefCell<Option<Box<dyn TargetStream>>>,
+    stream: RefCell<Option<Watched>>,
     /// The task that drives the connection.
     driver: RefCell<Waker>,
 }
 
 impl Resettable {
     pub(super) fn new(
-        stream: Box<dyn TargetStream>,
+        stream: Watched,
         read_buffer: Option<ReadBuffer>,
     ) -> (Resettable, Rc<ResetHandle>) {
         let driver = RefCell::new(Waker::noop().clone());
         let handle = Rc::new(ResetHandle { stream: RefCell::new(Some(stream)), driver });
         (Resettable { handle: handle.clone(), is_shut_down: false, read_buffer }, handle)
+    }
+
+    /// Takes the stream out without resetting it. Returns `None` if the connection has ended.
+    pub(super) fn into_parts(mut self) -> Option<(Box<dyn TargetStream>, Option<ReadBuffer>)> {
+        Some((self.handle.stream.take()?.into_inner(), self.read_buffer.take()))
     }
 }
 
@@ -42,10 +48,10 @@ impl ResetHandle {
     fn poll<R>(
         &self,
         cx: &mut Context<'_>,
-        poll: impl FnOnce(Pin<&mut dyn TargetStream>, &mut Context<'_>) -> Poll<io::Result<R>>,
+        poll: impl FnOnce(Pin<&mut Watched>, &mut Context<'_>) -> Poll<io::Result<R>>,
     ) -> Poll<io::Result<R>> {
         let polled = match &mut *self.stream.borrow_mut() {
-            Some(stream) => poll(Pin::new(&mut **stream), cx),
+            Some(stream) => poll(Pin::new(stream), cx),
             None => Poll::Ready(Err(ErrorKind::ConnectionAborted.into())),
         };
         if polled.is_pending() {
@@ -67,7 +73,7 @@ impl ResetHandle {
     }
 
     pub(super) fn missed_acknowledgements(&self) -> u32 {
-        self.stream.borrow().as_ref().and_then(TargetStream::missed_acknowledgements).unwrap_or(0)
+        self.stream.borrow().as_ref().and_then(Watched::missed_acknowledgements).unwrap_or(0)
     }
 }
 

@@ -15,7 +15,8 @@ use crate::transport::http2_frames::{
 #[derive(Default)]
 pub(super) struct StreamTracker {
     open: Vec<TrackedStream>,
-    newest: u32,
+    /// The id of the last stream that was opened, or 0.
+    pub(super) newest: u32,
     /// The number of streams that are open only because the end of the request has not been sent.
     unsent: usize,
     /// The error code of the target's latest GOAWAY.
@@ -76,6 +77,10 @@ impl StreamTracker {
     /// report the stream as unprocessed.
     pub(super) fn is_being_read(&self, id: u32) -> bool {
         self.open.iter().any(|stream| stream.id == id && stream.is_being_read)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
     }
 
     /// Whether h2 has written the head of this stream's request.

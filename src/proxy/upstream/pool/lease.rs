@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::header::HeaderMap;
@@ -19,6 +19,7 @@ use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http1::upload::Http1Upload;
 use crate::upstream::http2::connection::Multiplexed;
 use crate::upstream::http2::exchange::Http2Exchange;
+use crate::upstream::idle_connection::idle_limit;
 use crate::upstream::silence::Watched;
 
 impl Carrier {
@@ -162,7 +163,7 @@ impl Lease {
 
     /// Records that the target has presumably closed the connection while it was idle.
     pub(crate) fn closed_while_idle(&self) {
-        self.endpoint.learned.idle_limit.closed(self.idle);
+        idle_limit(&self.endpoint.learned, self.was_spare).closed(self.idle);
     }
 
     /// Records that the target has probably not read the request body. That concerns only HTTP/1.1,
@@ -202,7 +203,7 @@ impl Lease {
         if !self.spoilt && connection.is_clean() {
             connection.remote.watch.release();
             match &self.owner {
-                None => self.pool.put(&self.endpoint, connection),
+                None => self.pool.put(&self.endpoint, connection, Instant::now(), false),
                 Some(client) => client.put(&self.endpoint, connection),
             }
         }
@@ -238,5 +239,8 @@ impl Drop for Lease {
 
         self.pool.budget.exchange_ended();
         self.pool.enforce_budget();
+        if self.endpoint.learned.distance().is_some() {
+            self.pool.offer(&self.endpoint);
+        }
     }
 }

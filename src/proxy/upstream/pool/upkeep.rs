@@ -70,15 +70,14 @@ impl ConnectionPool {
     /// Runs one round of upkeep, which closes expired, broken and surplus connections.
     pub(crate) fn sweep(self: &Rc<Self>, now: Instant) {
         self.idle.borrow_mut().retain(|to, kept| {
-            kept.retain_mut(|idle| idle.check(&to.learned.idle_limit, now));
+            kept.retain_mut(|idle| idle.check(&to.learned, now));
             let unused = kept.partition_point(|idle| idle.idle_time(now) > SWEEP_INTERVAL);
             kept.drain(..unused.saturating_sub(MAX_UNUSED));
             !kept.is_empty()
         });
 
         self.shared.borrow_mut().retain(|to, known| {
-            let longest = if to.is_relay { RELAY_IDLE_AGE } else { IDLE_AGE };
-            known.connections.retain(|it| it.is_good() && it.idle() < longest);
+            known.connections.retain(|it| it.is_good() && it.idle() < max_idle_time(to));
             known.close_unused_extras(now);
             self.open_extras(to, known);
             !known.connections.is_empty() || Arc::strong_count(&known.opening) > 1
@@ -86,6 +85,7 @@ impl ConnectionPool {
 
         self.budget.begin_period();
         self.enforce_budget();
+        self.withdraw_empty_offers();
     }
 
     /// Closes the least useful idle connections if there are too many.
@@ -125,4 +125,9 @@ impl ConnectionPool {
         }
         http1.retain(|_, kept| !kept.is_empty());
     }
+}
+
+/// How long an HTTP/2 connection may be idle.
+pub(super) fn max_idle_time(to: &Endpoint) -> Duration {
+    if to.is_relay { RELAY_IDLE_AGE } else { IDLE_AGE }
 }

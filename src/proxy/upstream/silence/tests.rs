@@ -17,7 +17,6 @@ use crate::tests::test_proxy::eventually;
 use crate::upstream::endpoint::Learned;
 use crate::upstream::path::NetworkPath;
 use crate::upstream::remote::Remote;
-use crate::upstream::stream::TargetStream;
 
 /// The two ends of a watched connection, whose comparison probes all have this finding.
 fn connected(learned: &Arc<Learned>, finding: ComparisonResult) -> (Watched, std::net::TcpStream) {

@@ -25,6 +25,18 @@ impl Watched {
         Watched { inner, watch }
     }
 
+    pub(in crate::upstream) fn into_inner(mut self) -> Box<dyn TargetStream> {
+        std::mem::replace(&mut self.inner, Box::new(tokio::io::empty()))
+    }
+
+    pub(crate) fn reset_on_drop(&mut self) {
+        self.inner.reset_on_drop();
+    }
+
+    pub(in crate::upstream) fn missed_acknowledgements(&self) -> Option<u32> {
+        self.inner.missed_acknowledgements()
+    }
+
     fn before_write(&mut self, cx: &Context<'_>) -> io::Result<Pin<&mut dyn TargetStream>> {
         self.watch.wrote();
         self.checked(cx)
@@ -60,20 +72,6 @@ impl TunnelEnd for Watched {
     ) -> Poll<io::Result<usize>> {
         self.before_write(cx)?;
         sent
-    }
-}
-
-impl TargetStream for Watched {
-    fn carrier(&self) -> Option<&TcpStream> {
-        self.inner.carrier()
-    }
-
-    fn reset_on_drop(&mut self) {
-        self.inner.reset_on_drop();
-    }
-
-    fn missed_acknowledgements(&self) -> Option<u32> {
-        self.inner.missed_acknowledgements()
     }
 }
 

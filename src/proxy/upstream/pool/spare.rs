@@ -1,0 +1,69 @@
+//! Opens a spare connection, which waits in the pool for its first request.
+//! `forward::connect::spare` decides when.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use super::{Carrier, ConnectionPool, Endpoint, Lease};
+use crate::upstream::dial::OpenedConnection;
+use crate::upstream::idle_connection::IDLE_AGE;
+
+impl Lease {
+    /// The endpoint for which a spare could be opened. `None` if a client has chosen the server name,
+    /// or the connection is not for everybody.
+    pub(crate) fn spare_endpoint(&self) -> Option<&Endpoint> {
+        let is_special = self.spoilt || self.owner.is_some() || self.endpoint.is_named_by_host;
+        if is_special { None } else { Some(&self.endpoint) }
+    }
+
+    /// For how long a spare would be usable, according to the response. `None` for a server that
+    /// announces no timeout, because a connection without a request may block one of its workers.
+    pub(crate) fn spare_lifetime(&self) -> Option<Duration> {
+        match &self.carrier {
+            Carrier::Http1(connection) => Some(connection.reuse_limits.announced()?.min(IDLE_AGE)),
+            Carrier::Http2(_) => Some(IDLE_AGE),
+            Carrier::Uploading(_) | Carrier::Over => None,
+        }
+    }
+}
+
+impl ConnectionPool {
+    /// Opens a spare in place of the previous one, and returns whether that has worked. It evicts no
+    /// other connection.
+    pub(crate) async fn open_spare(
+        self: &Rc<Self>,
+        to: &Endpoint,
+        is_http2: bool,
+        lifetime: Duration,
+    ) -> bool {
+        if !self.budget.has_room() {
+            return false;
+        }
+        let Ok((opened, _)) = self.dialer.open(to, false).await else { return false };
+
+        self.close_spare(to);
+        self.watch(opened.remote());
+        match opened {
+            OpenedConnection::Http2(connection) => drop(self.share(to, *connection)),
+            // The target has changed its protocol, so nothing is known about its timeout.
+            OpenedConnection::Http1(_) if is_http2 => return false,
+            OpenedConnection::Http1(mut connection) => {
+                let now = Instant::now();
+                connection.reuse_limits.expire_at(now + lifetime);
+                self.put(to, connection, now, true);
+            }
+        }
+
+        self.offer(to);
+        true
+    }
+
+    pub(crate) fn close_spare(&self, to: &Endpoint) {
+        if let Some(kept) = self.idle.borrow_mut().get_mut(to) {
+            kept.retain(|it| !it.is_spare);
+        }
+        if let Some(known) = self.shared.borrow_mut().get_mut(to) {
+            known.connections.retain(|it| it.is_extra || !it.is_unused());
+        }
+    }
+}
