@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tradewind_identity::grant::Grant;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_platform::storage::{private_file, text_file};
 
 use super::failure::CommandFailure;
@@ -41,7 +42,7 @@ impl Clusters {
         let Some(directory) = directory() else { return Ok(Clusters::default()) };
         let path = directory.join(FILE);
 
-        let text = match text_file::read(&path) {
+        let text = match text_file::read(&path, SMALL_FILE_BYTES) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(Clusters::of_token_file(&directory.join(TOKEN_FILE)));
@@ -54,7 +55,7 @@ impl Clusters {
     /// Imports a login that is stored as a single token at `path`.
     fn of_token_file(path: &Path) -> Clusters {
         let mut clusters = Clusters::default();
-        let token = text_file::read(path).unwrap_or_default();
+        let token = text_file::read(path, SMALL_FILE_BYTES).unwrap_or_default();
         if let Some(grant) = Grant::parse(&token) {
             clusters.log_in(None, &grant, token.trim());
         }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use data_encoding::HEXLOWER;
 use rand::Rng;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_platform::storage::text_file;
 
@@ -59,7 +60,7 @@ pub fn read_password(path: &Path) -> Result<String, CommandFailure> {
 }
 
 fn read_file(what: &str, path: &Path) -> Result<String, CommandFailure> {
-    text_file::read(path).map_err(|error| {
+    text_file::read(path, SMALL_FILE_BYTES).map_err(|error| {
         let cause = format!("failed to read {what} {}", path.display());
         CommandFailure::configuration(cause).evidence(error.to_string())
     })

@@ -104,8 +104,17 @@ pub const FRAME_BYTES: usize = 1 << 20;
 /// Maximum bytes buffered while a delta is reassembled from its parts.
 pub const ASSEMBLY_BYTES: usize = 1 << 30;
 
-/// Maximum bytes of a rule document: enough for 100,000 typical rules.
+/// Maximum bytes of a rule document: enough for 100,000 typical rules. It also applies to imported
+/// files, and to a password file, where it is enough for half a million users.
 pub const RULE_TEXT_BYTES: usize = 64 << 20;
+
+/// Maximum bytes of any other file that a user provides, such as settings, a certificate or a
+/// token. A bundle of all public CAs has about 220 KiB.
+pub const SMALL_FILE_BYTES: usize = 16 << 20;
+
+/// Maximum total bytes of the files that are read together, such as a directory of rules: twice as
+/// much as `COMMIT_RULES` typical rules need.
+pub const FILE_SET_BYTES: usize = 256 << 20;
 
 /// Maximum values in a rule document, which bounds the memory for parsing it.
 pub const DOCUMENT_NODES: usize = 8_000_000;

@@ -2,8 +2,7 @@
 //!
 //! Invariant: no message shows the token, or a value of `--join` that may be a corrupt token.
 
-use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tradewind_identity::grant::{Grant, PREFIX};
@@ -11,13 +10,12 @@ use tradewind_identity::group_token::JoinToken;
 use tradewind_identity::name::Identity;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::protocol::group::GroupMembership;
 use tradewind_platform::storage::text_file;
 use tradewind_telemetry::clock::Clock;
 
-/// The most bytes read from a token file, which is several times the longest token.
-const MAX_FILE_BYTES: u64 = 64 << 10;
 const NO_TOKEN: &str =
     "not a valid join token or token file; check that the token was copied in full";
 
@@ -28,6 +26,8 @@ pub enum JoinTokenSource {
     File(PathBuf),
     /// The value of the flag itself, or the content of a pipe that was read once.
     Text(Arc<str>),
+    /// A pipe that could not be read, with the reason.
+    Unreadable(Arc<str>),
 }
 
 /// A join token whose signature matches the key that it names.
@@ -40,15 +40,17 @@ pub(crate) struct SignedToken {
 impl JoinTokenSource {
     /// Interprets a value of `--join`: a token, a file, or `-` for standard input.
     pub fn of(given: &str) -> JoinTokenSource {
-        let once =
-            |text: std::io::Result<String>| JoinTokenSource::Text(text.unwrap_or_default().into());
+        let once = |read: std::io::Result<String>| match read {
+            Ok(text) => JoinTokenSource::Text(text.into()),
+            Err(error) => JoinTokenSource::Unreadable(error.to_string().into()),
+        };
         if given == "-" {
-            return once(read_limited(std::io::stdin()));
+            return once(text_file::read_from(std::io::stdin(), SMALL_FILE_BYTES));
         }
 
         match std::fs::metadata(given) {
             Ok(found) if found.is_file() || found.is_dir() => JoinTokenSource::File(given.into()),
-            Ok(_) => once(std::fs::File::open(given).and_then(read_limited)),
+            Ok(_) => once(text_file::read(Path::new(given), SMALL_FILE_BYTES)),
             Err(_) if given.contains(PREFIX) => JoinTokenSource::Text(given.into()),
             // Treat a missing path as a file, because a secret store may write it later.
             Err(_) => JoinTokenSource::File(given.into()),
@@ -59,7 +61,10 @@ impl JoinTokenSource {
     pub(crate) fn text(&self) -> Result<String, String> {
         let text = match self {
             JoinTokenSource::Text(text) => text.to_string(),
-            JoinTokenSource::File(path) => match std::fs::File::open(path).and_then(read_limited) {
+            JoinTokenSource::Unreadable(why) => {
+                return Err(format!("failed to read the --join token: {why}"));
+            }
+            JoinTokenSource::File(path) => match text_file::read(path, SMALL_FILE_BYTES) {
                 Ok(text) => text,
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                     return Err(NO_TOKEN.to_owned());
@@ -152,10 +157,6 @@ impl SignedToken {
     }
 }
 
-fn read_limited(source: impl Read) -> std::io::Result<String> {
-    text_file::read_from(source.take(MAX_FILE_BYTES))
-}
-
 #[cfg(test)]
 mod tests {
     use tradewind_test_support::saved_forms;
@@ -182,6 +183,13 @@ mod tests {
             std::fs::write(file.path(), bytes).unwrap();
             assert_eq!(source.text().as_deref(), Ok("token"));
         }
+    }
+
+    #[test]
+    fn endless_join_token_is_refused_with_limit() {
+        let why = JoinTokenSource::of("/dev/zero").text().unwrap_err();
+
+        assert!(why.contains("must not exceed 16 MiB"), "{why}");
     }
 
     #[test]

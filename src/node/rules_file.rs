@@ -18,9 +18,10 @@ use tradewind_control::messages::rules::safety::hazard::{Hazard, hazards, of_set
 use tradewind_control::messages::rules::safety::write_check::check_write;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
+use tradewind_model::limits::RULE_TEXT_BYTES;
 use tradewind_model::moment::WallTime;
 use tradewind_model::text::file_text;
-use tradewind_platform::storage::text_file;
+use tradewind_platform::storage::text_file::{self, IncludedPages};
 use tradewind_platform::ticks;
 use tradewind_replication::effects::{Input, WriteRefused};
 use tradewind_replication::protection::order::order_overrides;
@@ -169,17 +170,21 @@ impl RulesFileLoader {
 /// A rule that differs from its version in `loaded` is checked like a write. Until a file has been
 /// loaded, all rules are treated as stored, so that an upgrade cannot stop the node.
 fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<FileRules, String> {
-    let files = |path: &str| text_file::read(&folder.join(path)).map_err(|error| error.to_string());
+    let read = |state: &mut ReadState| {
+        let pages = IncludedPages::default();
+        let page = |path: &str| pages.read(&folder.join(path)).map_err(|error| error.to_string());
+        read_file(text, &page, state)
+    };
 
     let is_start = loaded.is_none();
     let mut state = match loaded.clone() {
         Some(loaded) => ReadState::of_write(Arc::new(move |id, data| loaded.get(id) == Some(data))),
         None => ReadState::of_new_rules(),
     };
-    let parsed = match read_file(text, &files, &mut state) {
+    let parsed = match read(&mut state) {
         Err(problems) if is_start => {
             state = ReadState::of_accepted_file();
-            read_file(text, &files, &mut state).inspect(|_| {
+            read(&mut state).inspect(|_| {
                 tracing::warn!(
                     problems = %without_secrets(&problems, text),
                     "the rules file contains rules that fail current validation; their next \
@@ -187,7 +192,7 @@ fn parse(text: &str, folder: &Path, loaded: Option<Arc<FileRules>>) -> Result<Fi
                 );
             })
         }
-        read => read,
+        parsed => parsed,
     };
     let parsed = parsed.map_err(|problems| without_secrets(&problems, text))?;
 
@@ -220,7 +225,7 @@ fn hazards_of(rules: &FileRules) -> Vec<Hazard> {
 
 /// Checks that a starting node can load a rules file.
 pub fn check(path: &Path) -> Result<(), String> {
-    load(std::fs::read(path), path, None).map(|_| ())
+    load(text_file::read_bytes(path, RULE_TEXT_BYTES), path, None).map(|_| ())
 }
 
 fn load(

@@ -4,22 +4,26 @@
 //! can end between two rules and still be valid.
 //!
 //! An unchanged file is rarely read. 100,000 rules are 10 MB, and reading them twice a second would
-//! take 3 % of a core and evict other data from the CPU's caches.
+//! take 3 % of a core and evict other data from the CPU's caches. A file that exceeds the size
+//! limit is not read again until it changes.
 
 use std::fs::Metadata;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tokio::task::spawn_blocking;
+use tradewind_model::limits::RULE_TEXT_BYTES;
+use tradewind_platform::storage::text_file;
 use tradewind_platform::ticks;
 
 /// A file that is read again when it has changed.
 pub struct WatchedFile {
     path: PathBuf,
     changes: ChangeDetector,
-    /// The hash of the content that was returned last. `Some(None)` means that an error was
-    /// returned.
-    last: Option<Option<blake3::Hash>>,
+    /// The hash of the content that was returned last, or the kind of the error.
+    last: Option<Result<blake3::Hash, ErrorKind>>,
 }
 
 impl WatchedFile {
@@ -29,7 +33,7 @@ impl WatchedFile {
 
     /// Returns the file's content. The first call returns at once. Later calls wait until the
     /// content has changed and the file is no longer being written.
-    pub async fn next_content(&mut self) -> std::io::Result<Vec<u8>> {
+    pub async fn next_content(&mut self) -> io::Result<Vec<u8>> {
         loop {
             // Read at once the first time. A half-written file does no harm then, because there are
             // no earlier rules for it to replace.
@@ -42,15 +46,21 @@ impl WatchedFile {
                 continue;
             }
 
-            let content = tokio::fs::read(&self.path).await;
+            let content = read(self.path.clone()).await;
             let is_whole = self.changes.is_same(tokio::fs::metadata(&self.path).await.ok());
-            let hash = Some(content.as_deref().ok().map(blake3::hash));
-            if is_first || is_whole && hash != self.last {
-                self.last = hash;
+            let outcome = content.as_deref().map(blake3::hash).map_err(io::Error::kind);
+            self.changes.is_too_large = is_whole && outcome == Err(ErrorKind::FileTooLarge);
+
+            if is_first || is_whole && Some(outcome) != self.last {
+                self.last = Some(outcome);
                 return content;
             }
         }
     }
+}
+
+async fn read(path: PathBuf) -> io::Result<Vec<u8>> {
+    spawn_blocking(move || text_file::read_bytes(&path, RULE_TEXT_BYTES)).await?
 }
 
 /// Detects from metadata when a changed file is to be read.
@@ -59,6 +69,8 @@ struct ChangeDetector {
     last: Option<FileStamp>,
     /// How many times in a row the metadata was the same.
     same: u32,
+    /// Whether the file with this metadata exceeds the size limit.
+    is_too_large: bool,
 }
 
 /// The metadata that shows a change of a file: its inode, its length and its ctime. Unlike the
@@ -79,6 +91,12 @@ impl ChangeDetector {
         let now = metadata.map(FileStamp::from);
         self.same = if now == self.last { self.same.saturating_add(1) } else { 0 };
         self.last = now;
+
+        self.is_too_large &= self.same > 0;
+        if self.is_too_large {
+            return false;
+        }
+
         (SETTLE_POLLS..RECENT_CHANGE_POLLS).contains(&self.same)
             || (self.same > 0 && self.same.is_multiple_of(FORCED_READ_POLLS))
     }
@@ -143,6 +161,21 @@ mod tests {
         assert_eq!(reads(), after_a_change, "the file was replaced");
         std::fs::remove_file(&path).unwrap();
         assert_eq!(reads(), after_a_change, "a missing file may be about to be replaced");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn oversized_file_is_reported_once_until_it_changes() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("rules.yaml");
+        let mut file = WatchedFile::new(path.clone());
+        assert_eq!(file.next_content().await.unwrap_err().kind(), ErrorKind::NotFound);
+
+        File::create(&path).unwrap().set_len(RULE_TEXT_BYTES as u64 + 1).unwrap();
+        assert_eq!(file.next_content().await.unwrap_err().kind(), ErrorKind::FileTooLarge);
+        assert!((0..FORCED_READ_POLLS).all(|_| !file.changes.is_due(metadata(&path).ok())));
+
+        write(&path, "small").unwrap();
+        assert_eq!(file.next_content().await.unwrap(), b"small");
     }
 
     #[test]

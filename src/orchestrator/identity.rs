@@ -19,11 +19,12 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::key::{PrivateKey, PublicKey};
 use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::ledger::trust::Trust;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::network::without_brackets;
 use tradewind_monitor::fleet::followers::Followers;
 use tradewind_monitor::problems::groups::groups_with_token_of;
-use tradewind_platform::storage::deferred;
+use tradewind_platform::storage::{deferred, text_file};
 use tradewind_telemetry::clock::Clock;
 
 use super::store::key_file::ClusterKeys;
@@ -62,7 +63,8 @@ impl OwnIdentity {
 /// so the user may have such a file for `--target-ca` or `--acme-ca`.
 fn write_ca(path: &Path, authority: &ClusterCa, keys: &[PublicKey]) {
     let exists = path.symlink_metadata().is_ok();
-    if exists && !std::fs::read(path).is_ok_and(|file| is_cluster_ca(&file, keys)) {
+    let content = || text_file::read_bytes(path, SMALL_FILE_BYTES);
+    if exists && !content().is_ok_and(|file| is_cluster_ca(&file, keys)) {
         tracing::warn!(
             file = %path.display(),
             "existing file does not contain the fleet's CA and was not overwritten; rename it and \

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::BoxError;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_platform::http_client::client::HttpClient;
 use tradewind_platform::http_client::dialer::HttpDialer;
 use tradewind_platform::http_client::whole_body;
@@ -241,7 +242,9 @@ impl TokenSource {
         match self {
             TokenSource::None | TokenSource::Plugin(_) => Ok(None),
             TokenSource::Text(text) => Ok(Some(text.clone())),
-            TokenSource::File(path) => Ok(Some(text_file::read(path)?.trim().to_owned())),
+            TokenSource::File(path) => {
+                Ok(Some(text_file::read(path, SMALL_FILE_BYTES)?.trim().to_owned()))
+            }
         }
     }
 }

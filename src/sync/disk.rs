@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use tradewind_import::host::ConfigHost;
+use tradewind_model::limits::RULE_TEXT_BYTES;
 use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
 
@@ -16,7 +17,7 @@ impl ConfigHost for LocalMachine {
     }
 
     fn read(&self, path: &Path) -> io::Result<Option<String>> {
-        match text_file::read(path) {
+        match text_file::read(path, RULE_TEXT_BYTES) {
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             // Ignore a directory called `.env`, which is often a virtual environment of Python.

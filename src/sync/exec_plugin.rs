@@ -14,8 +14,10 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_platform::http_client::client::HttpClient;
 use tradewind_platform::http_client::dialer::HttpDialer;
+use tradewind_platform::storage::text_file;
 
 use super::connection;
 
@@ -150,7 +152,7 @@ impl ExecPlugin {
 
     async fn run(&self) -> Result<PluginCredential, String> {
         let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
-        let child = Command::new(&self.command)
+        let mut child = Command::new(&self.command)
             .args(self.settings.args.iter().map(text))
             .envs(self.settings.env.iter().map(|one| (&one.name, text(&one.value))))
             .env("KUBERNETES_EXEC_INFO", self.request.to_string())
@@ -165,14 +167,17 @@ impl ExecPlugin {
                 format!("failed to start: {error}. {hint}").trim_end().to_owned()
             })?;
 
-        let output = tokio::time::timeout(RUN_TIMEOUT, child.wait_with_output()).await;
-        let output = output.map_err(|_| "timed out")?;
-        let output = output.map_err(|error| error.to_string())?;
-        if !output.status.success() {
-            return Err(format!("command failed ({})", output.status));
+        let stdout = child.stdout.take().expect("stdout is piped");
+        let run = async {
+            tokio::try_join!(text_file::read_output(stdout, SMALL_FILE_BYTES), child.wait())
+        };
+        let outcome = tokio::time::timeout(RUN_TIMEOUT, run).await.map_err(|_| "timed out")?;
+        let (output, status) = outcome.map_err(|error| error.to_string())?;
+        if !status.success() {
+            return Err(format!("command failed ({status})"));
         }
 
-        self.parse(&output.stdout)
+        self.parse(&output)
     }
 
     fn parse(&self, output: &[u8]) -> Result<PluginCredential, String> {

@@ -3,13 +3,15 @@
 //! Only the current content of a file applies. If the file is corrupt or missing, its earlier users
 //! and keys are not kept. An unchanged file costs one `stat` per interval.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
+use tradewind_model::limits::RULE_TEXT_BYTES;
 use tradewind_model::login::{AuthFault, User};
+use tradewind_platform::storage::text_file;
 use tradewind_platform::tls::file_watch::FileMetadata;
 use tradewind_proxy::jwt::key_set::KeySet;
 use tradewind_proxy::phases::auth::users_file;
@@ -23,8 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// After this many attempts, a file that keeps changing is used anyway.
 const MAX_SETTLE_ATTEMPTS: usize = 10;
-/// The size limit of a file, which is enough for half a million users.
-const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The most bad lines of a password file that one message names.
 const MAX_NAMED_LINES: usize = 10;
 
@@ -117,15 +117,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other("not a regular file"));
     }
 
-    let mut content = Vec::new();
-    let length = File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut content)?;
-    if length as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::other(format!(
-            "the file is larger than {} MiB",
-            MAX_FILE_BYTES >> 20
-        )));
-    }
-    Ok(content)
+    text_file::read_bytes(path, RULE_TEXT_BYTES)
 }
 
 /// Reads the metadata of a file. Follows symbolic links, which Kubernetes changes to update a

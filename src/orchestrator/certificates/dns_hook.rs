@@ -8,6 +8,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::process::Command;
+use tradewind_model::limits::SMALL_FILE_BYTES;
+use tradewind_platform::storage::text_file;
 
 use super::failed::AcmeFailure;
 
@@ -47,20 +49,26 @@ impl TxtRecord {
     async fn run(&self, action: &str) -> Result<(), String> {
         let mut command = Command::new(&self.hook);
         command.args([action, &self.name, &self.value]).stdin(Stdio::null()).kill_on_drop(true);
+        command.stdout(Stdio::null()).stderr(Stdio::piped());
+        let run = async {
+            let mut child = command.spawn()?;
+            let stderr = child.stderr.take().expect("stderr is piped");
+            tokio::try_join!(text_file::read_output(stderr, SMALL_FILE_BYTES), child.wait())
+        };
 
         let hook = self.hook.display();
-        let output = match tokio::time::timeout(HOOK_TIMEOUT, command.output()).await {
+        let (stderr, status) = match tokio::time::timeout(HOOK_TIMEOUT, run).await {
             Err(_) => return Err(format!("{hook} {action} took more than {HOOK_TIMEOUT:?}")),
             Ok(Err(error)) => return Err(format!("failed to run {hook}: {error}")),
-            Ok(Ok(output)) => output,
+            Ok(Ok(outcome)) => outcome,
         };
-        if output.status.success() {
+        if status.success() {
             return Ok(());
         }
 
-        let said = String::from_utf8_lossy(&output.stderr);
+        let said = String::from_utf8_lossy(&stderr);
         let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no message");
-        Err(format!("{hook} {action} failed ({}): {last}", output.status))
+        Err(format!("{hook} {action} failed ({status}): {last}"))
     }
 }
 

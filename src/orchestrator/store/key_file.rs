@@ -22,7 +22,9 @@ use tradewind_identity::sealing::SealingKey;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::{KeyLink, PrivateKey, Signature};
 use tradewind_model::ledger::trust::Trust;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::text::file_text;
+use tradewind_platform::storage::text_file;
 
 use super::error::StoreError;
 
@@ -151,7 +153,7 @@ pub(crate) fn new_key(path: &Path) -> Result<PrivateKey, StoreError> {
 }
 
 fn read(path: &Path) -> Result<Option<ClusterKeys>, StoreError> {
-    let text = match fs::read(path) {
+    let text = match text_file::read_bytes(path, SMALL_FILE_BYTES) {
         // Editors may have added a byte-order mark and carriage returns to a copy.
         Ok(bytes) => file_text::decode_lossy(&bytes).text.replace('\r', ""),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

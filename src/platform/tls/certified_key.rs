@@ -10,6 +10,7 @@ use tradewind_model::limits;
 use webpki::EndEntityCert;
 use x509_parser::error::X509Error;
 
+use crate::storage::text_file;
 use crate::tls::files::{chain_file, key_file};
 use crate::tls::pem::{Pem, PemError};
 use crate::tls::x509::{X509, unsupported_key_curve};
@@ -72,7 +73,8 @@ impl CertificateFiles {
         let beside = [key_file(path), chain_file(path)];
         let paths = [path.to_path_buf()].into_iter().chain(beside.into_iter().flatten());
         let read = |path: PathBuf| {
-            let content = std::fs::read(&path).map_err(CertificateError::Read)?;
+            let content = text_file::read_bytes(&path, limits::SMALL_FILE_BYTES)
+                .map_err(CertificateError::Read)?;
             Ok((path, content))
         };
         Ok(CertificateFiles { contents: paths.map(read).collect::<Result<_, _>>()? })
@@ -81,7 +83,7 @@ impl CertificateFiles {
     /// Reads a certificate file, with its key in the file `key`.
     pub fn read_with_key(path: &Path, key: &Path) -> Result<CertificateFiles, UnusableFile> {
         let paths = [path.to_path_buf(), key.to_path_buf()].into_iter().chain(chain_file(path));
-        let read = |path: PathBuf| match std::fs::read(&path) {
+        let read = |path: PathBuf| match text_file::read_bytes(&path, limits::SMALL_FILE_BYTES) {
             Ok(content) => Ok((path, content)),
             Err(why) => Err(CertificateError::Read(why).at(&path)),
         };

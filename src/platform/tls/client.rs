@@ -9,6 +9,7 @@ use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519ML
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
+use tradewind_model::limits::SMALL_FILE_BYTES;
 
 use super::certified_key::{CertificateError, UnusableFile};
 use super::key_shares::UsualKeyShares;
@@ -17,6 +18,7 @@ use super::roots;
 use super::unverified::AnyCertificate;
 use super::verifier::PrivateCaVerifier;
 use super::x509::X509;
+use crate::storage::text_file;
 
 /// The servers that a client accepts.
 #[derive(Clone)]
@@ -37,7 +39,8 @@ impl ServerTrust {
     /// Trusts the CAs in a PEM file, or the public CAs if there is no file.
     pub fn read(path: Option<&Path>) -> Result<ServerTrust, UnusableFile> {
         let Some(path) = path else { return Ok(ServerTrust::Public) };
-        let text = std::fs::read(path).map_err(|why| CertificateError::Read(why).at(path))?;
+        let text = text_file::read_bytes(path, SMALL_FILE_BYTES)
+            .map_err(|why| CertificateError::Read(why).at(path))?;
         ServerTrust::from_pem(&[(path.to_path_buf(), text)])
     }
 

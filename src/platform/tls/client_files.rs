@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::target_trust::TargetTrust;
 
@@ -15,6 +16,7 @@ use super::certified_key::{CertificateError, CertificateFiles, UnusableFile, dig
 use super::client::{self, KeyExchange, ServerTrust};
 use super::file_watch::FileWatch;
 use super::files::{authority_files, certificate_files, certificate_inputs};
+use crate::storage::text_file;
 
 /// The most cached TLS configurations for rules with `targetTls`. Without a limit, configurations
 /// for CAs that rules no longer use would accumulate.
@@ -219,7 +221,7 @@ impl ClientFileContents {
         authorities: &[PathBuf],
         identity: Option<&Path>,
     ) -> Result<ClientFileContents, UnusableFile> {
-        let mut contents = ClientFileContents { authorities: Vec::new(), identity: None };
+        let mut authority_paths = Vec::new();
         for path in authorities {
             let files = authority_files(path).map_err(unreadable(path))?;
             if files.is_empty() {
@@ -228,10 +230,14 @@ impl ClientFileContents {
                 return Err(no_certificate(path));
             }
 
-            for file in files {
-                let text = std::fs::read(&file).map_err(unreadable(&file))?;
-                contents.authorities.push((file, text));
-            }
+            authority_paths.extend(files);
+            text_file::check_total(&authority_paths, SMALL_FILE_BYTES).map_err(unreadable(path))?;
+        }
+
+        let mut contents = ClientFileContents { authorities: Vec::new(), identity: None };
+        for file in authority_paths {
+            let text = text_file::read_bytes(&file, SMALL_FILE_BYTES).map_err(unreadable(&file))?;
+            contents.authorities.push((file, text));
         }
 
         if let Some(path) = identity {

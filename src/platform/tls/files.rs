@@ -7,7 +7,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::text::file_text::{decode_lossy, is_temporary};
+
+use crate::storage::text_file;
 
 /// Lists the certificate files of a configured path, sorted by name. If a directory has none, its
 /// subdirectories are searched, as certbot's `live` requires.
@@ -101,7 +104,8 @@ fn is_companion(file: &Path, files: &[PathBuf]) -> bool {
 
 /// Whether a file holds a certificate, with a key in the same file or in a `.key` file beside it.
 fn is_certificate_with_key(file: &Path) -> bool {
-    let text = decode_lossy(&std::fs::read(file).unwrap_or_default()).text;
+    let content = text_file::read_bytes(file, SMALL_FILE_BYTES).unwrap_or_default();
+    let text = decode_lossy(&content).text;
     let has_key = || text.contains("PRIVATE KEY-----") || file.with_extension("key").is_file();
     text.contains("BEGIN CERTIFICATE") && has_key()
 }

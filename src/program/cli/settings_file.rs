@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ArgAction, Command};
 use toml::{Table, Value};
 use tradewind_client::failure::CommandFailure;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::text::file_text;
 use tradewind_platform::storage::text_file;
 use tradewind_rules::syntax::problems::did_you_mean;
@@ -39,7 +40,8 @@ pub(crate) fn expand(
         ))
         .evidence(why)
     };
-    let text = text_file::read(&path).map_err(|error| failure(error.to_string()))?;
+    let text =
+        text_file::read(&path, SMALL_FILE_BYTES).map_err(|error| failure(error.to_string()))?;
     let table: Table = text.parse().map_err(|error: toml::de::Error| {
         let hint = file_text::copied(&text).unwrap_or_default();
         failure(format!("{error}{hint}"))

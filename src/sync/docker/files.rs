@@ -2,12 +2,15 @@
 //!
 //! Invariant: the texts in use are valid. A file that is broken or half written changes nothing.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use tradewind_client::failure::CommandFailure;
 use tradewind_import::choices::Choices;
 use tradewind_import::documents::Documents;
 use tradewind_import::host::{ConfigHost, is_blank};
+use tradewind_model::limits::RULE_TEXT_BYTES;
+use tradewind_platform::storage::text_file;
 
 use crate::disk::{LocalMachine, files_below};
 
@@ -86,25 +89,33 @@ impl TraefikFiles {
             (path, text.and_then(|text| text.ok_or_else(|| "file not found".to_owned())))
         };
 
-        let mut texts: Texts = self.static_file.iter().cloned().map(read).collect();
+        match self.paths() {
+            Ok(paths) => paths.into_iter().map(read).collect(),
+            Err((path, error)) => vec![(path.to_owned(), Err(error.to_string()))],
+        }
+    }
+
+    /// Lists the files to read. The error has the path that cannot be listed, or whose files exceed
+    /// the limit for all files together.
+    fn paths(&self) -> Result<Vec<PathBuf>, (&Path, io::Error)> {
+        let mut paths = Vec::from_iter(self.static_file.clone());
         for path in &self.dynamic {
-            if !path.is_dir() {
-                texts.push(read(path.clone()));
-                continue;
+            let at_path = |error| (path.as_path(), error);
+
+            if path.is_dir() {
+                let mut files = files_below(path).map_err(at_path)?;
+                // Skip JSON files such as `acme.json`, as Traefik's file provider does.
+                files.retain(|file| file.extension().is_some_and(|ending| ending != "json"));
+                files.retain(|file| Some(file) != self.static_file.as_ref());
+                paths.extend(files);
+            } else {
+                paths.push(path.clone());
             }
 
-            match files_below(path) {
-                Ok(mut files) => {
-                    // Skip JSON files such as `acme.json`, as Traefik's file provider does.
-                    files.retain(|file| file.extension().is_some_and(|ending| ending != "json"));
-                    files.retain(|file| Some(file) != self.static_file.as_ref());
-                    texts.extend(files.into_iter().map(read));
-                }
-                Err(error) => texts.push((path.clone(), Err(error.to_string()))),
-            }
+            text_file::check_total(&paths, RULE_TEXT_BYTES).map_err(at_path)?;
         }
 
-        texts
+        Ok(paths)
     }
 
     fn parse(&self, texts: &Texts, choices: Choices) -> Result<Documents, CommandFailure> {
@@ -127,5 +138,35 @@ impl TraefikFiles {
         }
 
         Ok(documents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+
+    use super::*;
+
+    #[test]
+    fn oversized_files_keep_previous_configuration() {
+        for (count, length, limit) in
+            [(1, RULE_TEXT_BYTES + 1, "64 MiB"), (5, RULE_TEXT_BYTES, "256 MiB")]
+        {
+            let directory = tempfile::tempdir().unwrap();
+            std::fs::write(directory.path().join("a.yaml"), "# no routers yet\n").unwrap();
+            let mut files = TraefikFiles::read(None, &[directory.path().to_owned()]).unwrap();
+            let before = files.in_use.clone();
+
+            for number in 0..count {
+                let file = File::create(directory.path().join(format!("{number}.yaml"))).unwrap();
+                file.set_len(length as u64).unwrap();
+            }
+            files.reload();
+            files.reload();
+
+            let why = files.rejected[0].1.as_ref().unwrap_err();
+            assert!(why.contains(limit), "{why}");
+            assert_eq!(files.in_use, before);
+        }
     }
 }

@@ -15,8 +15,10 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use tradewind_client::failure::CommandFailure;
 use tradewind_import::kubernetes::api::checked::Checked;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::text::file_text;
 use tradewind_platform::http_client::dialer::{DialDestination, HttpDialer};
+use tradewind_platform::storage::text_file;
 use tradewind_rules::documents::text::parse_kubectl_yaml;
 
 use crate::api::{Api, TokenSource};
@@ -149,7 +151,7 @@ pub(super) fn api(list: &Path) -> Result<Api, CommandFailure> {
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, CommandFailure> {
-    std::fs::read(path).map_err(|error| {
+    text_file::read_bytes(path, SMALL_FILE_BYTES).map_err(|error| {
         CommandFailure::configuration(format!("failed to read {}: {error}", path.display()))
     })
 }

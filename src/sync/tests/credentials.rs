@@ -107,6 +107,16 @@ async fn exec_plugin_token_is_cached_until_expired_or_rejected() {
 }
 
 #[tokio::test]
+async fn exec_plugin_with_endless_output_is_stopped() {
+    let folder = tempfile::tempdir().unwrap();
+    let api = with_plugin(folder.path(), "http://127.0.0.1:1", "exec cat /dev/zero");
+
+    let why = api.get::<Value>("/").await.unwrap_err().why;
+
+    assert!(why.contains("must not exceed 16 MiB"), "{why}");
+}
+
+#[tokio::test]
 async fn exec_plugin_failure_does_not_leak_its_output() {
     for (plugin, reason) in [("echo secret; exit 3", "failed"), ("echo secret", "ExecCredential")] {
         let (_, script) = serve(answers(&[200])).await;

@@ -14,6 +14,7 @@ use tradewind_client::{output, token};
 use tradewind_identity::grant;
 use tradewind_identity::grant::{BadToken, Grant};
 use tradewind_identity::group_token::JoinToken;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_model::text::suggested_command::SuggestedCommand;
 use tradewind_platform::storage::text_file;
 
@@ -58,7 +59,7 @@ pub(crate) enum ClusterCommand {
 pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), CommandFailure> {
     let token = match arguments.token {
         Some(token) => token,
-        None => text_file::read_from(std::io::stdin()).map_err(|error| {
+        None => text_file::read_from(std::io::stdin(), SMALL_FILE_BYTES).map_err(|error| {
             CommandFailure::usage(format!("failed to read standard input: {error}"))
         })?,
     };

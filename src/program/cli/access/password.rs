@@ -1,10 +1,11 @@
 //! `tradewind password`: hashes a password for the list of users of the `basicAuth` filter.
 
-use std::io::{IsTerminal, Write, stderr, stdin};
+use std::io::{BufRead, IsTerminal, Read, Write, stderr, stdin};
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output::say;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_platform::storage::text_file;
 
 /// Prints `NAME:HASH`. Prompts for the password, or reads it from standard input.
@@ -31,7 +32,8 @@ pub(crate) fn run(name: &str) -> Result<(), CommandFailure> {
 
 /// Reads one line from standard input, with echo turned off on a terminal.
 fn read() -> std::io::Result<String> {
-    let mut line = String::new();
+    let mut line = Vec::new();
+    let mut input = stdin().lock().take(SMALL_FILE_BYTES as u64 + 1);
     if stdin().is_terminal() {
         eprint!("Password: ");
         stderr().flush()?;
@@ -41,16 +43,16 @@ fn read() -> std::io::Result<String> {
         hidden.local_modes.remove(LocalModes::ECHO);
         tcsetattr(stdin(), OptionalActions::Now, &hidden)?;
 
-        let read = stdin().read_line(&mut line);
+        let read = input.read_until(b'\n', &mut line);
         tcsetattr(stdin(), OptionalActions::Now, &before)?;
         eprintln!();
         read?;
     } else {
-        stdin().read_line(&mut line)?;
+        input.read_until(b'\n', &mut line)?;
     }
 
     // The first line of a file may begin with a byte-order mark.
-    let line = text_file::read_from(line.as_bytes())?;
+    let line = text_file::read_from(line.as_slice(), SMALL_FILE_BYTES)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 

@@ -16,6 +16,7 @@ use tradewind_control::messages::rules::maintenance;
 use tradewind_control::messages::rules::maintenance::{EVERY_HOST, same_host};
 use tradewind_identity::host_expression::matches_any;
 use tradewind_identity::hosts::overlap;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_platform::storage::text_file;
 use tradewind_rules::documents::document::rule_data_to_json;
 use tradewind_rules::documents::named_hosts::NamedHosts;
@@ -139,7 +140,7 @@ fn response(arguments: &OnArguments) -> Result<Value, CommandFailure> {
     let mut headers = Vec::new();
     let mut body = arguments.body.clone();
     if let Some(file) = &arguments.body_file {
-        body = text_file::read(file).map_err(|error| {
+        body = text_file::read(file, SMALL_FILE_BYTES).map_err(|error| {
             CommandFailure::failed(format!("failed to read {}: {error}", file.display()))
         })?;
         let content_type = content_type(file);

@@ -10,8 +10,9 @@ use clap::Args;
 use tradewind_client::escape::one_line;
 use tradewind_client::failure::CommandFailure;
 use tradewind_model::ids::RuleId;
+use tradewind_model::limits::RULE_TEXT_BYTES;
 use tradewind_model::text::suggested_command::SuggestedCommand;
-use tradewind_platform::storage::text_file;
+use tradewind_platform::storage::text_file::{self, IncludedPages};
 use tradewind_rules::documents::document::{ParsedRule, read_file};
 use tradewind_rules::documents::lines::problems_of_file;
 use tradewind_rules::documents::other_proxies::OtherProxy;
@@ -57,24 +58,25 @@ impl RulePaths {
     /// Reads the text of each file once. Also returns the directories that were read.
     fn sources(&self) -> Result<(Vec<RuleFileText>, Vec<RuleFolder>), CommandFailure> {
         let paths = self.all()?;
-        let mut sources = Vec::new();
+        let mut files = Vec::new();
         let mut folders = Vec::new();
         let mut visited = BTreeSet::new();
 
         for name in &paths {
             let path = Path::new(name);
-            if name == "-" {
-                sources.push(RuleFileText::of_standard_input()?);
-            } else if path.is_dir() {
+            if name != "-" && path.is_dir() {
                 let folder = RuleFolder::read(path, self.recursive, &mut visited)?;
-                for file in &folder.files {
-                    sources.push(RuleFileText::of_file(file, text_file::read(file))?);
-                }
+                files.extend_from_slice(&folder.files);
                 folders.push(folder);
             } else {
-                sources.push(RuleFileText::of_file(path, text_file::read(path))?);
+                files.push(path.to_owned());
             }
         }
+
+        text_file::check_total(&files, RULE_TEXT_BYTES)
+            .map_err(|error| unreadable(&paths.join(", "), &error))?;
+        let mut sources: Vec<RuleFileText> =
+            files.iter().map(|file| RuleFileText::read(file)).collect::<Result<_, _>>()?;
 
         for folder in &folders {
             folder.warn_of_skipped(&visited);
@@ -168,7 +170,7 @@ pub(crate) fn read_content(
     is_stored: &IsStored,
     is_start: bool,
 ) -> Result<Vec<ParsedRule>, CommandFailure> {
-    let text = content.and_then(|bytes| text_file::read_from(bytes.as_slice()));
+    let text = content.and_then(|bytes| text_file::decode(&bytes));
     let sources = [RuleFileText::of_file(path, text)?];
     let parsed = match parse(&sources, || ReadState::of_write(is_stored.clone())) {
         Err(failure) if is_start => {
@@ -200,11 +202,11 @@ fn parse(
     let mut rules: Vec<ParsedRule> = Vec::new();
     let mut locations: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
+    let pages = IncludedPages::default();
 
     // Parse every file, and collect its problems instead of stopping at the first.
     for RuleFileText { name, text, folder } in sources {
-        let beside =
-            |path: &str| text_file::read(&folder.join(path)).map_err(|error| error.to_string());
+        let beside = |path: &str| pages.read(&folder.join(path)).map_err(|error| error.to_string());
 
         let mut state = new_state();
         match read_file(text, &beside, &mut state) {
@@ -260,6 +262,16 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> CommandFailure {
     CommandFailure::configuration(cause).next(next)
 }
 
+/// Builds the error for an input that cannot be read. An input that is too large counts as invalid
+/// configuration.
+pub(crate) fn unreadable(name: &str, error: &std::io::Error) -> CommandFailure {
+    let cause = format!("failed to read {name}: {error}");
+    match error.kind() {
+        std::io::ErrorKind::FileTooLarge => CommandFailure::configuration(cause),
+        _ => CommandFailure::failed(cause),
+    }
+}
+
 /// Finds a name for a new rules file in the current directory. A shell would empty an existing file.
 fn unused_file_name() -> String {
     let mut name = "rules.yaml".to_owned();
@@ -291,8 +303,13 @@ impl ParsedFiles {
 }
 
 impl RuleFileText {
-    fn of_standard_input() -> Result<RuleFileText, CommandFailure> {
-        let read = text_file::read_from(std::io::stdin());
+    /// Reads a file, or standard input for `-`.
+    fn read(path: &Path) -> Result<RuleFileText, CommandFailure> {
+        if path.as_os_str() != "-" {
+            return RuleFileText::of_file(path, text_file::read(path, RULE_TEXT_BYTES));
+        }
+
+        let read = text_file::read_from(std::io::stdin(), RULE_TEXT_BYTES);
         RuleFileText::new("standard input".to_string(), Path::new(""), read)
     }
 
@@ -307,7 +324,7 @@ impl RuleFileText {
     ) -> Result<RuleFileText, CommandFailure> {
         match read {
             Ok(text) => Ok(RuleFileText { name, text, folder: folder.to_owned() }),
-            Err(error) => Err(CommandFailure::failed(format!("failed to read {name}: {error}"))),
+            Err(error) => Err(unreadable(&name, &error)),
         }
     }
 
@@ -364,6 +381,19 @@ mod tests {
 
         let refusal = read(b"id: a\ndata: { respond: { body: caf\xe9 } }\n").unwrap_err();
         assert!(refusal.contains("line 2 is not valid UTF-8"), "{refusal}");
+    }
+
+    #[test]
+    fn rule_directory_is_limited_by_its_total_length() {
+        let directory = tempfile::tempdir().unwrap();
+        for number in 0..5 {
+            let file = std::fs::File::create(directory.path().join(format!("{number}.yaml")));
+            file.unwrap().set_len(RULE_TEXT_BYTES as u64).unwrap();
+        }
+
+        let refusal = ids(directory.path()).unwrap_err();
+
+        assert!(refusal.contains("together must not exceed 256 MiB"), "{refusal}");
     }
 
     #[test]

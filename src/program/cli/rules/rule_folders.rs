@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 
 use tradewind_client::api::ClientWrite;
 use tradewind_client::failure::CommandFailure;
+use tradewind_model::limits::{RULE_TEXT_BYTES, SMALL_FILE_BYTES};
 use tradewind_model::text::file_text;
+use tradewind_platform::storage::text_file;
 use tradewind_rules::documents::document::defined_ids;
-
-/// The largest file with another extension that is searched for rules, in bytes.
-const MAX_OTHER_FILE_BYTES: u64 = 16 << 20;
 
 /// The directories that were read, without symbolic links in their paths.
 pub(super) type Visited = BTreeSet<PathBuf>;
@@ -142,16 +141,17 @@ pub(super) fn has_rules(path: &Path) -> bool {
 /// Returns the ids of the rules that a file defines, even if those rules are invalid.
 fn ids_in(file: &Path) -> Result<Vec<String>, CommandFailure> {
     // Zero bytes are dropped, so that even a file that `apply` would refuse keeps its rules.
-    let read = || Ok(file_text::decode_lossy(&std::fs::read(file)?).text.replace('\0', ""));
+    let read = |limit| {
+        let bytes = text_file::read_bytes(file, limit)?;
+        Ok(file_text::decode_lossy(&bytes).text.replace('\0', ""))
+    };
 
     if !is_rule_file(file) {
-        let is_small =
-            file.metadata().is_ok_and(|it| it.is_file() && it.len() <= MAX_OTHER_FILE_BYTES);
-        let text = if is_small { read().ok() } else { None };
+        let text = if file.is_file() { read(SMALL_FILE_BYTES).ok() } else { None };
         return Ok(text.and_then(|text| defined_ids(&text)).unwrap_or_default());
     }
 
-    let text = read().map_err(|error| unreadable(file, &error))?;
+    let text = read(RULE_TEXT_BYTES).map_err(|error| unreadable(file, &error))?;
     Ok(defined_ids(&text).unwrap_or_else(|| values_of_id_keys(&text)))
 }
 

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use clap::Args;
 use tradewind_client::failure::CommandFailure;
+use tradewind_model::limits::SMALL_FILE_BYTES;
 use tradewind_orchestrator::AcmeSettings;
 use tradewind_platform::http_client::dialer::HttpDialer;
 use tradewind_platform::storage::text_file;
@@ -164,7 +165,7 @@ fn directory(text: &str) -> Result<String, CommandFailure> {
 
 fn read_key(file: &Path) -> Result<Vec<u8>, CommandFailure> {
     let flag = || format!("--acme-account-key-file {}", file.display());
-    let text = text_file::read(file)
+    let text = text_file::read(file, SMALL_FILE_BYTES)
         .map_err(|error| CommandFailure::configuration(format!("{}: {error}", flag())))?;
 
     let text = text.trim().trim_end_matches('=');

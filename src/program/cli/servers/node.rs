@@ -450,8 +450,8 @@ fn with_host_label(
 }
 
 fn read_distances(path: &Path) -> Result<Arc<SimulatedDistances>, String> {
-    let text =
-        text_file::read(path).map_err(|error| format!("--simulate {}: {error}", path.display()))?;
+    let text = text_file::read(path, limits::RULE_TEXT_BYTES)
+        .map_err(|error| format!("--simulate {}: {error}", path.display()))?;
     SimulatedDistances::parse(&text, |text| parse_duration(text).ok())
         .map(Arc::new)
         .map_err(|error| format!("--simulate {}: {error}", path.display()))

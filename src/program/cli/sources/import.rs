@@ -1,6 +1,7 @@
 //! `import`: rules from files of Traefik, Compose and Kubernetes.
 
 use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use clap::Args;
@@ -13,13 +14,14 @@ use tradewind_import::choices::NodePort;
 use tradewind_import::documents::Documents;
 use tradewind_import::host::ConfigHost;
 use tradewind_import::translation::Import;
+use tradewind_model::limits::RULE_TEXT_BYTES;
 use tradewind_platform::storage::text_file;
 use tradewind_rules::documents::lines::problems_of_file;
 use tradewind_rules::documents::other_proxies::OtherProxy;
 use tradewind_sync::disk::{LocalMachine, files_below};
 
 use super::entrances::{KubernetesEntrances, TraefikEntrances, mapped_tcp_service, unambiguous};
-use crate::cli::rules::rule_files::of_other_proxy;
+use crate::cli::rules::rule_files::{of_other_proxy, unreadable};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
@@ -53,17 +55,30 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), CommandFailure> {
     let mut documents = Documents::new(choices);
     let mut wrong = Vec::new();
     for InputFile { path: file, is_nested } in files(&arguments.files)? {
-        let (name, text) = read(&file)?;
+        let (name, text) = read(&file);
+        let text = match text {
+            Ok(text) => text,
+            Err(error) => {
+                // Traefik's file provider ignores JSON files, so they cannot protect any route.
+                let is_other_data = is_nested && name.ends_with(".json");
+                if error.kind() == ErrorKind::FileTooLarge && is_other_data {
+                    documents.skip(name, "");
+                    continue;
+                }
+                return Err(unreadable(name, &error));
+            }
+        };
+
         let variable = |name: &str| LocalMachine.variable(name);
-        if let Err(problems) = documents.read(&name, &text, &variable) {
-            if is_nested && documents.skip(&name, &text) {
+        if let Err(problems) = documents.read(name, &text, &variable) {
+            if is_nested && documents.skip(name, &text) {
                 continue;
             }
             match OtherProxy::of(&text) {
                 Some(proxy) if proxy.translation().is_some() => {
-                    return Err(of_other_proxy(&name, proxy));
+                    return Err(of_other_proxy(name, proxy));
                 }
-                _ => wrong.extend(problems_of_file(&name, &text, &problems)),
+                _ => wrong.extend(problems_of_file(name, &text, &problems)),
             }
         }
     }
@@ -137,22 +152,22 @@ fn files(named: &[String]) -> Result<Vec<InputFile>, CommandFailure> {
             continue;
         }
 
-        let unreadable = |error| CommandFailure::failed(format!("failed to read {name}: {error}"));
-        let inside = files_below(Path::new(name)).map_err(unreadable)?;
+        let inside = files_below(Path::new(name)).map_err(|error| unreadable(name, &error))?;
         files.extend(inside.iter().map(|path| InputFile {
             path: path.display().to_string(),
             is_nested: path.parent() != Some(Path::new(name)),
         }));
     }
+
+    text_file::check_total(files.iter().map(|file| &file.path), RULE_TEXT_BYTES)
+        .map_err(|error| unreadable(&named.join(", "), &error))?;
     Ok(files)
 }
 
-fn read(file: &str) -> Result<(String, String), CommandFailure> {
-    let (name, text) = match file {
-        "-" => ("standard input", text_file::read_from(std::io::stdin())),
-        file => (file, text_file::read(Path::new(file))),
-    };
-    let text =
-        text.map_err(|error| CommandFailure::failed(format!("failed to read {name}: {error}")))?;
-    Ok((name.to_owned(), text))
+/// Returns a file's name for messages, and its text.
+fn read(file: &str) -> (&str, io::Result<String>) {
+    match file {
+        "-" => ("standard input", text_file::read_from(io::stdin(), RULE_TEXT_BYTES)),
+        file => (file, text_file::read(Path::new(file), RULE_TEXT_BYTES)),
+    }
 }

@@ -23,6 +23,7 @@ use std::process::Command;
 use serde::Deserialize;
 use tradewind_client::failure::CommandFailure;
 use tradewind_client::output::say;
+use tradewind_model::limits::RULE_TEXT_BYTES;
 use tradewind_platform::storage::text_file;
 
 use super::certificate::BenchCertificate;
@@ -67,7 +68,8 @@ const ACCESS_LOG: &str = "access.log";
 impl Description {
     pub(super) fn read(path: &Path) -> Result<Description, AnyError> {
         let shown = path.display();
-        let text = text_file::read(path).map_err(|error| format!("{shown}: {error}"))?;
+        let text =
+            text_file::read(path, RULE_TEXT_BYTES).map_err(|error| format!("{shown}: {error}"))?;
         Description::parse(&text, &shown.to_string())
     }
 
