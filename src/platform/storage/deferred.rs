@@ -1,8 +1,8 @@
 //! Writes small private files, and keeps their content in memory for as long as the disk fails.
 //!
 //! If a write fails, the file's newest content stays in memory until a `retry` succeeds. The thread
-//! that writes the data directory's store calls `retry`. Do not use this module for data that must
-//! be on disk before it is acknowledged.
+//! that writes the data directory's store calls `retry`. Check `failure` before you
+//! acknowledge a change as stored.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,11 @@ use tradewind_model::lock::Locked;
 
 use super::private_file;
 
-/// A file change that has failed and waits for a retry.
-struct PendingChange {
-    /// The file's new content, or `None` for a deletion.
-    content: Option<Vec<u8>>,
-    why: String,
-}
-
-/// The changes that wait for a retry. This lock is never held during I/O, so that a hanging disk
-/// does not block readers.
-static WAITING: Mutex<BTreeMap<PathBuf, PendingChange>> = Mutex::new(BTreeMap::new());
+/// The changes that wait for a retry: each file's new content, or `None` for a deletion. This lock
+/// is never held during I/O, so that a hanging disk does not block readers.
+static WAITING: Mutex<BTreeMap<PathBuf, Option<Vec<u8>>>> = Mutex::new(BTreeMap::new());
+/// The error of each file whose last write has failed. This includes journals, whose owners retry.
+static FAILURES: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
 /// The lock that is held during I/O, so that a retry cannot overwrite newer content.
 static WRITING: Mutex<()> = Mutex::new(());
 
@@ -50,7 +45,7 @@ pub fn remove(path: &Path) {
 
 /// The newest content of a file, whether or not it is stored.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let pending = WAITING.locked().get(path).map(|change| change.content.clone());
+    let pending = WAITING.locked().get(path).cloned();
     match pending {
         Some(Some(content)) => Ok(content),
         Some(None) => Err(io::ErrorKind::NotFound.into()),
@@ -63,11 +58,11 @@ pub fn is_waiting(path: &Path) -> bool {
     WAITING.locked().contains_key(path)
 }
 
-/// Returns the path and error of the first file below `directory` that could not be stored.
-pub fn failure(directory: &Path) -> Option<String> {
-    let waiting = WAITING.locked();
-    let (path, first) = waiting.iter().find(|(path, _)| path.starts_with(directory))?;
-    Some(format!("{}: {}", path.display(), first.why))
+/// Returns the path and error of the first file at or below `place` that could not be stored.
+pub fn failure(place: &Path) -> Option<String> {
+    let failures = FAILURES.locked();
+    let (path, why) = failures.iter().find(|(path, _)| path.starts_with(place))?;
+    Some(format!("{}: {why}", path.display()))
 }
 
 /// Retries the failed changes of the files below `directory`.
@@ -77,7 +72,7 @@ pub fn retry(directory: &Path) {
 
     for path in paths {
         let _writing = WRITING.locked();
-        let content = WAITING.locked().get(&path).map(|it| it.content.clone());
+        let content = WAITING.locked().get(&path).cloned();
         if let Some(content) = content {
             attempt(&path, content.as_deref());
         }
@@ -92,20 +87,28 @@ fn attempt(path: &Path, content: Option<&[u8]>) {
         None => Ok(()),
     };
 
+    record(path, &result);
+    if result.is_ok() {
+        WAITING.locked().remove(path);
+    } else {
+        WAITING.locked().insert(path.to_owned(), content.map(<[u8]>::to_vec));
+    }
+}
+
+/// Records the result of a write for `failure`, and logs the first failure and the recovery.
+pub(super) fn record(path: &Path, result: &io::Result<()>) {
     let file = path.display();
     if let Err(error) = result {
-        let waiting =
-            PendingChange { content: content.map(<[u8]>::to_vec), why: error.to_string() };
-        let is_first_failure = WAITING.locked().insert(path.to_owned(), waiting).is_none();
-        if is_first_failure {
+        let is_first = FAILURES.locked().insert(path.to_owned(), error.to_string()).is_none();
+        if is_first {
             tracing::warn!(
                 %file, %error,
                 "failed to write a file; keeping its contents in memory and retrying"
             );
         }
     } else {
-        let was_waiting = WAITING.locked().remove(path).is_some();
-        if was_waiting {
+        let had_failed = FAILURES.locked().remove(path).is_some();
+        if had_failed {
             tracing::info!(%file, "file write succeeded after earlier failures");
         }
     }

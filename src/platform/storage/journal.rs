@@ -9,9 +9,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use super::private_file;
+use super::{deferred, private_file};
 
+/// How long the owner of a journal waits before it retries a failed `append`.
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The size of a record's header, which holds the length and the checksum.
 const HEADER_BYTES: u64 = 4 + 8;
 
@@ -41,7 +44,20 @@ impl JournalFile {
 
     /// Appends records and syncs them. If the file is too large or corrupt, it is replaced by the
     /// records of `all` instead, which have to include the new ones.
+    ///
+    /// After an error, `deferred::failure` reports the file until a later call succeeds. That call
+    /// needs no new records.
     pub fn append(
+        &mut self,
+        records: impl IntoIterator<Item = Vec<u8>>,
+        all: impl IntoIterator<Item = Vec<u8>>,
+    ) -> io::Result<()> {
+        let result = self.write(records, all);
+        deferred::record(&self.path, &result);
+        result
+    }
+
+    fn write(
         &mut self,
         records: impl IntoIterator<Item = Vec<u8>>,
         all: impl IntoIterator<Item = Vec<u8>>,
@@ -141,6 +157,24 @@ mod tests {
             journal.append([three.clone()], all.clone()).unwrap();
             assert_eq!(open(&path, 1_000).1, all);
         }
+    }
+
+    #[test]
+    fn failed_append_is_reported_until_retry_succeeds() {
+        let home = tempfile::tempdir().unwrap();
+        let data = home.path().join("unmounted");
+        let path = data.join("journal");
+        let all = vec![b"one".to_vec()];
+        let (mut journal, _) = open(&path, 1_000);
+
+        assert!(journal.append(all.clone(), all.clone()).is_err());
+        assert!(deferred::failure(&data).unwrap().contains("journal"));
+
+        fs::create_dir(&data).unwrap();
+        journal.append([], all.clone()).unwrap();
+
+        assert_eq!(deferred::failure(&data), None);
+        assert_eq!(open(&path, 1_000).1, all);
     }
 
     #[test]

@@ -27,9 +27,10 @@ pub(crate) fn replace_with(
     // A killed process may have left the temporary file behind.
     let _ = fs::remove_file(new);
     let mut file = create_new(new)?;
-    write(&mut file)?;
-    file.sync_all()?;
-    fs::rename(new, path)
+    let written = write(&mut file).and_then(|()| file.sync_all());
+
+    // An incomplete file would keep the last free space from smaller writes.
+    written.and_then(|()| fs::rename(new, path)).inspect_err(|_| drop(fs::remove_file(new)))
 }
 
 /// Restricts a file to its owner, or creates an empty private file if there is none.
@@ -113,6 +114,19 @@ mod tests {
 
         let modes = keys.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777);
         assert_eq!(modes, [0o600, 0o600, 0o644]);
+    }
+
+    #[test]
+    fn failed_replace_leaves_no_temporary_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("token");
+        replace(&path, b"old").unwrap();
+
+        let error = replace_with(&path, |_| Err(io::ErrorKind::StorageFull.into())).unwrap_err();
+
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
