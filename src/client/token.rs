@@ -95,7 +95,9 @@ pub fn create(out: &Path) -> Result<(), CommandFailure> {
     };
     let mut options = std::fs::OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(0o600).open(out).map_err(failed)?;
-    writeln!(file, "{token}").and_then(|()| file.sync_all()).map_err(failed)?;
+    let written = writeln!(file, "{token}").and_then(|()| file.sync_all());
+    // Remove an incomplete file, because the next attempt would take it for an existing token.
+    written.inspect_err(|_| drop(std::fs::remove_file(out))).map_err(failed)?;
 
     say!("wrote a new token to {}", out.display());
     Ok(())
