@@ -271,6 +271,11 @@ impl Joined {
         self.tls.renew(credentials).map_err(|error| error.to_string())
     }
 
+    /// Whether a restart would load the current membership.
+    pub(crate) fn is_stored(&self) -> bool {
+        !deferred::is_waiting(&self.path)
+    }
+
     /// Writes the membership as it is, with the id of this machine.
     pub(crate) fn save(&self) -> Result<(), String> {
         self.update(|_| ())

@@ -57,6 +57,8 @@ struct RenewalSchedule {
     /// to an orchestrator.
     has_moved: Option<bool>,
     renewed: Option<Instant>,
+    /// Whether the orchestrator has yet to see the certificate for a new token or key.
+    must_reconnect: bool,
     warned: Option<(String, Instant)>,
 }
 
@@ -69,6 +71,7 @@ impl Renewal {
             token: None,
             has_moved: None,
             renewed: None,
+            must_reconnect: false,
             warned: None,
         };
 
@@ -81,6 +84,7 @@ impl Renewal {
                 if Instant::now() >= schedule.next {
                     self.renew_if_due(&mut schedule).await;
                 }
+                self.show_certificate(&mut schedule).await;
             };
             tokio::select! {
                 // Check for the shutdown first, because after a hot restart the new process owns
@@ -163,13 +167,7 @@ impl Renewal {
             Ok(()) => {
                 schedule.renewed = Some(Instant::now());
                 schedule.warned = None;
-
-                // Reconnect, so that `tradewind check` sees the certificate for the new token or
-                // key.
-                if is_outdated {
-                    // The driver may have ended.
-                    drop(self.driver.send(DriverMessage::Reconnect).await);
-                }
+                schedule.must_reconnect |= is_outdated;
             }
             Err(why) => {
                 // Without a valid certificate the node cannot follow an orchestrator, so it retries
@@ -180,6 +178,16 @@ impl Renewal {
                 schedule.next = Instant::now() + pause;
                 schedule.warn(why);
             }
+        }
+    }
+
+    /// Reconnects, so that `tradewind check` and `tradewind keys` see the new certificate. This
+    /// waits until the certificate is stored, because an operator may then retire the previous key.
+    async fn show_certificate(&self, schedule: &mut RenewalSchedule) {
+        if schedule.must_reconnect && self.joined.is_stored() {
+            schedule.must_reconnect = false;
+            // The driver may have ended.
+            drop(self.driver.send(DriverMessage::Reconnect).await);
         }
     }
 

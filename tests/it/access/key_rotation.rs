@@ -80,6 +80,28 @@ fn write(cluster: &Cluster, id: &str) {
 
 #[test]
 #[ignore = "slow"]
+fn node_counts_as_user_of_previous_key_until_renewal_is_stored() {
+    let mut cluster = Cluster::start();
+    let node = Node::join(&cluster, "a");
+    let obstacle = node.data.join("membership.new");
+    std::fs::create_dir(&obstacle).unwrap();
+    cluster.stop_orchestrator();
+    let key = rotate(&cluster);
+    cluster.start_orchestrator();
+    let is_listed = || cluster.ok(&["keys"]).contains("node a");
+
+    eventually(WAIT, "the node reports the failed write", || {
+        cluster.ok(&["status"]).contains("membership").then_some(())
+    });
+    assert!(is_listed());
+
+    std::fs::remove_dir(&obstacle).unwrap();
+    eventually(WAIT, "the node shows its new certificate", || (!is_listed()).then_some(()));
+    assert_eq!(node.cluster_key(), key);
+}
+
+#[test]
+#[ignore = "slow"]
 fn nodes_keep_serving_across_repeated_key_rotations() {
     let mut cluster = Cluster::start();
     let (mut restarting, mut away) = (Node::join(&cluster, "a"), Node::join(&cluster, "b"));
