@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use tradewind_control::messages::not_stored::NotStored;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::writer::WriterKey;
 use tradewind_model::moment::Moment;
@@ -77,7 +78,8 @@ pub(crate) enum DriverMessage {
 pub(crate) type DigestReplySender = oneshot::Sender<DigestReply>;
 
 /// Answers a `DriverMessage::Purge`.
-pub(crate) type PurgeReply = oneshot::Sender<Result<Receipt, PurgeRefused>>;
+pub(crate) type PurgeReply =
+    oneshot::Sender<Result<(Receipt, Result<(), NotStored>), PurgeRefused>>;
 
 /// Why the driver stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

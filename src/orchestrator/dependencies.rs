@@ -16,6 +16,7 @@ use tradewind_model::moment::Moment;
 use tradewind_monitor::fleet::node_state::Severity;
 use tradewind_monitor::fleet::problem::Finding;
 use tradewind_monitor::fleet::problem_kind::ProblemKind;
+use tradewind_platform::storage::deferred;
 use tradewind_telemetry::clock::Clock;
 
 use super::etcd::address::EtcdOptions;
@@ -55,8 +56,12 @@ impl Dependencies {
         self.members.iter().map(shown).collect()
     }
 
-    /// Returns a message if the disk is almost full.
+    /// Returns a message if a file could not be written, or if the disk is almost full.
     pub(crate) fn full_disk(&self) -> Option<String> {
+        if let Some(why) = deferred::failure(&self.data) {
+            return Some(format!("failed to write {why}"));
+        }
+
         let (free, all) = self.state().room?;
         (free < MIN_FREE_BYTES.min(all / 10))
             .then(|| format!("only {} MiB of disk space left", free >> 20))

@@ -124,13 +124,8 @@ async fn save(shared: &ErasedArc<OrchestratorContext>) {
 
         if has_changed || has_failed || shared.on_call.has_open_problems() {
             let shared = shared.clone();
-            let error = spawn_blocking(move || shared.on_call.save().err()).await.ok().flatten();
-            if let Some(error) = &error
-                && !has_failed
-            {
-                tracing::warn!(%error, "failed to save the problem journal and silences");
-            }
-            has_failed = error.is_some();
+            let saved = spawn_blocking(move || shared.on_call.save()).await;
+            has_failed = matches!(saved, Ok(Err(_)));
         }
 
         if is_last {

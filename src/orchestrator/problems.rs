@@ -423,7 +423,7 @@ fn fenced(fence: &Fence) -> Finding {
 }
 
 fn full_disk(why: String) -> Finding {
-    let next = "free up disk space before the orchestrator starts refusing writes".to_owned();
+    let next = "free up disk space or fix the disk, so that changes can be stored".to_owned();
     Finding::new(Severity::Error, ProblemKind::DiskFull, format!("this orchestrator: {why}"), next)
 }
 

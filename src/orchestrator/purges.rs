@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tradewind_control::messages::not_stored::NotStored;
 use tradewind_control::messages::purges::batch_proto::{decode_batch, encode_batch};
 use tradewind_control::messages::purges::request::PurgeRequest;
-use tradewind_control::messages::purges::response::{Purged, limit_warnings};
+use tradewind_control::messages::purges::response::{PurgeError, Purged, limit_warnings};
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::purge::{Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::PurgeBatch;
 use tradewind_monitor::purge_progress::Progress;
-use tradewind_platform::storage::journal::JournalFile;
+use tradewind_platform::storage::journal::{JournalFile, RETRY_INTERVAL};
 use tradewind_replication::purges::effects::PurgeRefused;
 use tradewind_replication::purges::issuer::{BatchSigner, Issuer, Receipt};
 use tradewind_replication::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
@@ -64,7 +65,8 @@ struct Submission {
     reply: Reply,
 }
 
-type Reply = oneshot::Sender<Receipt>;
+/// Receives the position of the purges, and whether they were stored.
+type Reply = oneshot::Sender<(Receipt, Result<(), NotStored>)>;
 
 impl OrchestratorPurges {
     /// Reads the batches that earlier processes have stored. This blocks.
@@ -108,13 +110,13 @@ impl OrchestratorPurges {
     }
 
     /// Issues purges that are already authorised, and waits for the nodes if the request asks for
-    /// that.
+    /// that. It waits even if the purges could not be stored.
     pub(crate) async fn issue(
         &self,
         request: PurgeRequest,
         records: &LedgerRecords,
         fleet: &FleetState,
-    ) -> Result<Purged, PurgeRefused> {
+    ) -> Result<Purged, PurgeError> {
         let (reply, issued) = oneshot::channel();
         let PurgeRequest { purges, wait } = request;
         let mut warnings = limit_warnings(&purges);
@@ -123,16 +125,30 @@ impl OrchestratorPurges {
 
         let submission = Submission { purges, is_awaited: wait.is_some(), reply };
         self.requests.try_send(submission).map_err(|_| PurgeRefused::TooMany)?;
-        let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)?;
-        let Some(wait) = wait else { return Ok(Purged { receipt, progress: None, warnings }) };
+        let (receipt, stored) = issued.await.map_err(|_| PurgeRefused::TooMany)?;
+        let progress = match wait {
+            Some(wait) => Some(self.wait_for_nodes(receipt, wait, fleet).await),
+            None => None,
+        };
 
+        stored?;
+        Ok(Purged { receipt, progress, warnings })
+    }
+
+    /// Waits until all connected nodes have applied a batch, or until `wait` has passed.
+    async fn wait_for_nodes(
+        &self,
+        receipt: Receipt,
+        wait: Duration,
+        fleet: &FleetState,
+    ) -> Progress {
         let deadline = fleet.clock.now() + wait;
         let mut pause = POLL_INTERVAL;
         loop {
             let progress =
                 Progress::of(&fleet.followers(), receipt, self.started, fleet.clock.now());
             if progress.is_complete() || fleet.clock.now() >= deadline {
-                return Ok(Purged { receipt, progress: Some(progress), warnings });
+                return progress;
             }
 
             tokio::time::sleep(pause).await;
@@ -186,13 +202,15 @@ impl PurgeWriter {
         let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
 
         loop {
-            // Wait for a submission, for a batch to become due or arrive, or for the next expiry.
+            // Wait for a submission, for a batch to become due or arrive, or for the next retry or
+            // expiry.
             let due = self.issuer.deadline();
             let due_at = clock.instant(due.unwrap_or_default());
             tokio::select! {
                 Some(submission) = self.requests.recv() => self.submit(submission),
                 () = tokio::time::sleep_until(due_at.into()), if due.is_some() => {}
                 _ = changed.changed() => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if self.has_failed => {}
                 _ = expiry.tick() => {
                     // Streams are not woken, because an expiry gives them nothing to send.
                     self.purges.logs.send_if_modified(|logs| {
@@ -209,11 +227,12 @@ impl PurgeWriter {
 
             // Publish the next batch if it is due, store it, and only then reply.
             let sealed = self.seal();
-            self.store().await;
+            let stored = self.store().await;
+            self.has_failed = stored.is_err();
             if let Some((receipt, replies)) = sealed {
                 // Ignore errors, which only mean that a caller has given up.
                 for reply in replies {
-                    let _ = reply.send(receipt);
+                    let _ = reply.send((receipt, stored.clone()));
                 }
             }
         }
@@ -241,13 +260,13 @@ impl PurgeWriter {
 
     /// Writes and syncs the batches that are not on disk yet. Purges still work if the disk fails,
     /// because nodes keep them too.
-    async fn store(&mut self) {
+    async fn store(&mut self) -> Result<(), NotStored> {
         let logs = self.purges.logs();
-        if logs.after(&self.stored).next().is_none() {
-            return;
+        if !self.has_failed && logs.after(&self.stored).next().is_none() {
+            return Ok(());
         }
 
-        let Some(mut journal) = self.journal.take() else { return };
+        let mut journal = self.journal.take().ok_or_else(NotStored::unfinished)?;
         let stored = std::mem::replace(&mut self.stored, logs.positions().clone());
         let writing = tokio::task::spawn_blocking(move || {
             let start = PurgePositions::default();
@@ -255,16 +274,10 @@ impl PurgeWriter {
             let written = journal.append(after(&stored), after(&start));
             (journal, written)
         });
-        let Ok((journal, written)) = writing.await else { return };
+        let (journal, written) = writing.await.map_err(|_| NotStored::unfinished())?;
 
         self.journal = Some(journal);
-        if let Err(error) = &written
-            && !self.has_failed
-        {
-            tracing::error!(%error, "failed to store purges; they will still be sent to connected \
-                                     nodes");
-        }
-        self.has_failed = written.is_err();
+        written.map_err(|error| NotStored { why: format!("{FILE_NAME}: {error}") })
     }
 }
 

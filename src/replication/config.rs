@@ -100,7 +100,7 @@ pub struct NamedOrchestrators {
 /// A snapshot of the engine's state, for status pages and reports.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// The position of the ledger that the node has stored.
+    /// The position of the ledger that the node holds. It may not have reached the disk yet.
     pub accepted: Option<Position>,
     /// The position of the ledger that requests use.
     pub active: Option<Position>,

@@ -25,6 +25,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 use tradewind_control::messages::commit_note::{add_note, mark_restoring};
 use tradewind_control::messages::grpc_status::{NOT_GRPC, is_not_grpc};
+use tradewind_control::messages::not_stored::REASON_NOT_STORED;
 use tradewind_identity::stream::is_other_cluster;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::head::Position;
@@ -264,6 +265,10 @@ impl OrchestratorClient {
             }
             _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => {
                 CommandFailure::usage(cause)
+            }
+            // The change has taken effect, so the message must not begin with `what`.
+            _ if info.is_some_and(|info| info.reason == REASON_NOT_STORED) => {
+                CommandFailure::failed(status.message())
             }
             tonic::Code::InvalidArgument => CommandFailure::configuration(cause),
             tonic::Code::Unauthenticated => {

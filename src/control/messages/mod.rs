@@ -15,6 +15,7 @@ pub mod grpc_status;
 pub mod ledger_proto;
 pub mod log_proto;
 pub mod node_reports_proto;
+pub mod not_stored;
 pub mod paging;
 pub mod problem_document;
 pub mod sync_source;

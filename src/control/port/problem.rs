@@ -33,6 +33,11 @@ pub fn bad_query(detail: &str) -> Response {
     response(StatusCode::BAD_REQUEST, "bad_query", detail)
 }
 
+/// The 507 response for a change that has taken effect without being stored.
+pub fn not_stored(detail: &str) -> Response {
+    response(StatusCode::INSUFFICIENT_STORAGE, "applied_not_stored", detail)
+}
+
 pub fn answer(problem: &ProblemDocument) -> Response {
     let status =
         StatusCode::from_u16(problem.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);

@@ -133,7 +133,7 @@ pub struct Report {
     pub accepted: Option<Position>,
     /// The ledger position that requests use.
     pub active: Option<Position>,
-    /// How the accepted position reached the node.
+    /// How the newest position reached the node.
     pub path: Path,
     /// The rules whose newest version the node could not activate.
     pub rejected: Vec<RejectedRule>,

@@ -119,7 +119,7 @@ pub struct IndirectReport {
     /// The time since the node announced this status.
     pub age: Duration,
     /// The ledger position that the node uses for requests. If `rejected` is `None`, the node is
-    /// only known to have stored this position.
+    /// only known to have received this position.
     pub position: Position,
     /// The rules that the node has rejected. `None` leaves it unconfirmed whether the node has
     /// activated `position`.

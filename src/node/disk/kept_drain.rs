@@ -28,10 +28,36 @@ impl KeptDrain {
         self.is_set
     }
 
+    /// Whether the file exists. This differs from `is_set` while a change waits for a retry.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.is_set != deferred::is_waiting(&self.path)
+    }
+
     pub(crate) fn set(&mut self, is_set: bool) {
         self.is_set = is_set;
         run_blocking(|| {
             if is_set { deferred::write(&self.path, &[]) } else { deferred::remove(&self.path) }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn drain_counts_as_stored_only_after_write_succeeds() {
+        let home = tempfile::tempdir().unwrap();
+        let data = home.path().join("unmounted");
+        let mut drain = KeptDrain::read(&data);
+
+        drain.set(true);
+        assert!(drain.is_set());
+        assert!(!drain.is_stored());
+
+        std::fs::create_dir(&data).unwrap();
+        deferred::retry(&data);
+        assert!(drain.is_stored());
+        assert!(KeptDrain::read(&data).is_set());
     }
 }

@@ -28,6 +28,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::overrides::Override;
 use tradewind_model::lock::Locked;
@@ -58,11 +59,15 @@ pub(crate) struct Disk {
     /// Wakes the thread. The channel has a capacity of one, because a second wake-up adds nothing.
     wake: mpsc::SyncSender<()>,
     last_error: LastError,
+    position: StoredPosition,
     directory: Arc<Path>,
 }
 
 /// The error of the last write, or `None` if that write succeeded.
 pub(crate) type LastError = Arc<ArcSwapOption<String>>;
+
+/// The position of the ledger on the disk, if there is one.
+type StoredPosition = Arc<ArcSwapOption<Position>>;
 
 /// Why the data directory cannot be used. Nothing in the directory was changed.
 #[derive(Debug, thiserror::Error)]
@@ -155,6 +160,11 @@ impl Disk {
         self.last_error.load_full().or_else(|| deferred::failure(&self.directory).map(Arc::new))
     }
 
+    /// Returns the position of the ledger that a restart would load.
+    pub(crate) fn position(&self) -> Option<Position> {
+        self.position.load().as_deref().copied()
+    }
+
     fn add(&self, request: impl FnOnce(&mut PendingWrites)) {
         request(&mut self.pending.locked());
         // If the channel is full, a wake-up is pending. If it is closed, the node is shutting down.
@@ -237,13 +247,14 @@ fn open_with(
         writer.failed(why);
     }
 
+    let position = writer.position.clone();
     let requests = pending.clone();
     std::thread::Builder::new()
         .name("disk".to_string())
         .spawn(move || writer.run(&requests, &wakes, &stored))
         .map_err(unusable("start a thread for"))?;
 
-    let disk = Disk { pending, wake, last_error, directory: directory.into() };
+    let disk = Disk { pending, wake, last_error, position, directory: directory.into() };
     Ok(OpenedDisk { state: loaded.state, key, fallback: loaded.fallback, disk })
 }
 

@@ -485,6 +485,7 @@ fn writes_resume_after_full_disk_recovers() {
     );
     let why = fixture.disk.last_error().expect("the failure is reported");
     assert!(why.contains("no storage space"), "{why}");
+    assert_eq!(fixture.disk.position(), state_with_rules(2).high_water);
     // Rules keep changing; these states have no ticket.
     let newest = state_with_rules(40);
     fixture.disk.store(newest.clone(), Vec::new(), None);
@@ -492,6 +493,7 @@ fn writes_resume_after_full_disk_recovers() {
 
     state.full.store(false, SeqCst);
     fixture.wait_for_recovery();
+    assert_eq!(fixture.disk.position(), newest.high_water);
     fixture.end();
     let opened = open(directory.path(), |_, _| {}).unwrap();
     assert_eq!(opened.state.ledger.unwrap().head(), newest.ledger.unwrap().head());

@@ -17,6 +17,7 @@ use tradewind_control::messages::ledger_proto::{encode_override, encode_record};
 use tradewind_model::backoff::Backoff;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::delta::Changes;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::overrides::{Override, OverrideSet};
 use tradewind_model::lock::Locked;
 use tradewind_platform::storage::deferred;
@@ -28,7 +29,7 @@ use super::data_directory::DataDirectory;
 use super::file::{
     AUTHORED, DatabaseContent, FALLBACK, FORMAT, Files, OVERRIDES, OpenError, RECORDS, SET_ASIDE,
 };
-use super::{Fallbacks, LastError, Lending, PendingWrites, encoding};
+use super::{Fallbacks, LastError, Lending, PendingWrites, StoredPosition, encoding};
 
 /// The state of the storing thread.
 pub(super) struct DiskWriter {
@@ -39,6 +40,8 @@ pub(super) struct DiskWriter {
     store: Option<Database>,
     /// The content of the file after the last successful transaction.
     last: StoredState,
+    /// The position of the ledger in `last`, for other threads.
+    pub(super) position: StoredPosition,
     last_fallbacks: Fallbacks,
     /// The newest state that is not stored yet.
     state: Option<Box<StoredState>>,
@@ -64,6 +67,7 @@ impl DiskWriter {
             data_directory,
             store,
             last: loaded.state.clone(),
+            position: Arc::new(position_of(&loaded.state).into()),
             last_fallbacks: loaded.fallback.clone(),
             state: None,
             fallbacks: BTreeMap::new(),
@@ -165,6 +169,7 @@ impl DiskWriter {
 
         // The database library panics on broken invariants; treat that as a failed write.
         let result = catch_unwind(AssertUnwindSafe(|| self.write(extra)));
+        self.position.store(position_of(&self.last));
         match result.unwrap_or_else(|_| Err("the database library panicked".to_string())) {
             Ok(()) => {
                 if self.last_error.swap(None).is_some() {
@@ -376,6 +381,10 @@ impl DiskWriter {
         }
         Ok(())
     }
+}
+
+fn position_of(state: &StoredState) -> Option<Arc<Position>> {
+    state.ledger.as_ref().map(|ledger| Arc::new(ledger.position()))
 }
 
 fn write_meta(transaction: &WriteTransaction, state: &StoredState) -> Result<(), redb::Error> {

@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tradewind_control::messages::not_stored::NotStored;
 use tradewind_control::messages::purges::batch_proto::{decode_batch, encode_batch};
 use tradewind_control::port::background;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge::{AppliedPurges, Purge, PurgePositions};
 use tradewind_model::protocol::purge_batch::{MAX_PAGE_BATCHES, PurgeBatch, PurgeUpdate};
-use tradewind_platform::storage::journal::JournalFile;
+use tradewind_platform::storage::journal::{JournalFile, RETRY_INTERVAL};
 use tradewind_proxy::applied_purges::PurgeProgress;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_replication::effects::Input;
@@ -122,7 +123,7 @@ impl PurgeEffects {
                 if let Err(error) = self.unstored.try_send(unstored) {
                     // The disk hangs. The requests are answered anyway, because the batch is
                     // already applied and spreading.
-                    error.into_inner().answer();
+                    error.into_inner().answer(&Err(NotStored::unfinished()));
                 }
             }
             PurgeEffect::Refused { request, why } => self.refuse(request, why),
@@ -164,11 +165,11 @@ impl PurgeEffects {
 }
 
 impl UnstoredBatch {
-    fn answer(self) {
+    fn answer(&mut self, stored: &Result<(), NotStored>) {
         let receipt = Receipt::from(&*self.batch);
-        for reply in self.replies {
+        for reply in self.replies.drain(..) {
             // The caller may have given up.
-            let _ = reply.send(Ok(receipt));
+            let _ = reply.send(Ok((receipt, stored.clone())));
         }
     }
 }
@@ -197,11 +198,13 @@ async fn run_journal(
     }
     drop(stored);
 
-    // Store each new batch, and send the time in between.
+    // Store each new batch, retry the last one if it has failed, and send the time in between.
+    let mut failed = None;
     let mut ticks = tokio::time::interval(CLOCK_INTERVAL);
     loop {
         let unstored = tokio::select! {
             unstored = batches.recv() => unstored,
+            () = tokio::time::sleep(RETRY_INTERVAL), if failed.is_some() => failed.take(),
             _ = ticks.tick() => {
                 let _ = send(PurgeInput::Clock(clock.wall())).await;
                 continue;
@@ -212,20 +215,21 @@ async fn run_journal(
         let Ok(kept) = tokio::task::spawn_blocking(move || store(journal, unstored)).await else {
             return;
         };
-        journal = kept;
+        (journal, failed) = kept;
     }
 }
 
-fn store(mut journal: JournalFile, unstored: UnstoredBatch) -> JournalFile {
+/// Stores a batch and answers its requests. Returns the batch too if it has to be retried. A retry
+/// rewrites the journal, so it covers all earlier failures.
+fn store(
+    mut journal: JournalFile,
+    mut unstored: UnstoredBatch,
+) -> (JournalFile, Option<UnstoredBatch>) {
     let start = PurgePositions::default();
     let all = unstored.logs.after(&start).map(|batch| encode_batch(batch));
-    if let Err(error) = journal.append([encode_batch(&unstored.batch)], all) {
-        tracing::error!(
-            %error,
-            "failed to save a purge to disk; it will still be sent to the other nodes"
-        );
-    }
+    let stored = journal.append([encode_batch(&unstored.batch)], all);
+    let stored = stored.map_err(|error| NotStored { why: format!("{FILE_NAME}: {error}") });
 
-    unstored.answer();
-    journal
+    unstored.answer(&stored);
+    (journal, stored.is_err().then_some(unstored))
 }

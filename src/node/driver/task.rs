@@ -254,7 +254,7 @@ impl NodeDriver {
         } else {
             self.follow.failure()
         };
-        view.keeps_drain = self.kept_drain.is_set();
+        view.keeps_drain = self.kept_drain.is_stored();
         view.outage_began = view.beacon.and_then(|beacon| self.last_outage.observe(beacon.tick));
         view.revocation = self.follow.revocation;
         view.orchestrator = self.follow.followed();
@@ -342,7 +342,8 @@ impl NodeDriver {
         }
 
         let now = self.clock.now();
-        report.keeps_drain = Some(self.kept_drain.is_set());
+        report.accepted = self.disk.position();
+        report.keeps_drain = Some(self.kept_drain.is_stored());
         report.ahead_of_beacon_ms = self.view.load().ahead_of_beacon_ms(now, self.clock.wall());
         report.links = self.links.take();
         report.balancer = Some(self.clients.balancer);

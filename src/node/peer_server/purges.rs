@@ -1,9 +1,9 @@
 //! Issues and lists cache purges: `POST /v1/purge`, clients' `PURGE` requests, and `GET
 //! /v1/purges`.
 //!
-//! A purge goes through an orchestrator if one accepts it. Otherwise this node issues the purge in
-//! its own log. That is safe even if the orchestrator merely failed to respond, because a duplicate
-//! purge does no harm.
+//! A purge goes through an orchestrator if one accepts and stores it. Otherwise this node issues
+//! the purge in its own log. That is safe even if the orchestrator has issued it too, because a
+//! duplicate purge does no harm.
 
 use std::time::Duration;
 
@@ -21,14 +21,15 @@ use tokio::time::timeout;
 use tradewind_control::messages::purges::batch_proto::{encode_update, parse_positions};
 use tradewind_control::messages::purges::request::PurgeRequest;
 use tradewind_control::messages::purges::response::{
-    LISTED_PURGES, Purged, limit_warnings, list_json,
+    LISTED_PURGES, PurgeError, Purged, limit_warnings, list_json,
 };
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
-use tradewind_control::port::purge_endpoint::read_request;
+use tradewind_control::port::purge_endpoint::{read_request, respond};
 use tradewind_model::protocol::purge::Purge;
 use tradewind_model::protocol::purge_batch::{MAX_PURGES, PurgeUpdate};
+use tradewind_monitor::purge_progress::Progress;
 use tradewind_proxy::client_purges::ClientPurge;
 use tradewind_proxy::transport::failure::RequestFailure;
 use tradewind_replication::purges::effects::PurgeRefused;
@@ -53,14 +54,7 @@ pub(super) async fn purge(
         Err(response) => return *response,
     };
 
-    let refuse = |code, why: PurgeRefused| {
-        problem::response(StatusCode::SERVICE_UNAVAILABLE, code, &why.to_string())
-    };
-    match issue(&server, request).await {
-        Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
-        Err(why @ PurgeRefused::TooMany) => refuse("busy", why),
-        Err(why @ PurgeRefused::NotCertified) => refuse("not_certified", why),
-    }
+    respond(issue(&server, request).await)
 }
 
 /// Issues the purges of `PURGE` requests until the traffic threads have ended.
@@ -88,7 +82,8 @@ async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), Re
             ));
         }
 
-        if let Err(error) = issue(server, request).await {
+        // A failing disk must not fail traffic. The response only says that the purge is issued.
+        if let Err(PurgeError::Refused(error)) = issue(server, request).await {
             tracing::warn!(%error, "failed to process a PURGE request");
             return Err(RequestFailure::PurgeUnavailable);
         }
@@ -97,7 +92,7 @@ async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), Re
 }
 
 /// Issues purges through an orchestrator, or else at this node.
-async fn issue(server: &PeerState, mut request: PurgeRequest) -> Result<Purged, PurgeRefused> {
+async fn issue(server: &PeerState, mut request: PurgeRequest) -> Result<Purged, PurgeError> {
     let began = server.clock.now();
     match server.orchestrators.purge(&request).await {
         Some(purged) => {
@@ -121,15 +116,24 @@ async fn wait_until_applied(server: &PeerState, receipt: Receipt) {
 
 /// Issues purges in this node's own log. If the request asks to wait, also tracks their progress at
 /// other nodes.
-async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged, PurgeRefused> {
+async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged, PurgeError> {
     let (reply, issued) = oneshot::channel();
     let PurgeRequest { purges, wait } = request;
     let warnings = limit_warnings(&purges);
     let message = DriverMessage::Purge { purges, is_awaited: wait.is_some(), reply };
     server.notes.send(message).await.map_err(|_| PurgeRefused::TooMany)?;
-    let receipt = issued.await.map_err(|_| PurgeRefused::TooMany)??;
+    let (receipt, stored) = issued.await.map_err(|_| PurgeRefused::TooMany)??;
 
-    let Some(wait) = wait else { return Ok(Purged { receipt, progress: None, warnings }) };
+    let progress = match wait {
+        Some(wait) => Some(wait_for_nodes(server, receipt, wait).await),
+        None => None,
+    };
+
+    stored?;
+    Ok(Purged { receipt, progress, warnings })
+}
+
+async fn wait_for_nodes(server: &PeerState, receipt: Receipt, wait: Duration) -> Progress {
     let view = server.view.load_full();
     let search = Search {
         peers: &server.peers,
@@ -139,7 +143,7 @@ async fn issue_here(server: &PeerState, request: PurgeRequest) -> Result<Purged,
         receipt,
     };
     let neighbours = view.neighbours.iter().map(|neighbour| neighbour.card.clone()).collect();
-    Ok(Purged { receipt, progress: Some(search.run(neighbours, wait).await), warnings })
+    search.run(neighbours, wait).await
 }
 
 #[derive(Deserialize)]

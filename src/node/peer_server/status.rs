@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
+use tradewind_control::messages::not_stored::NotStored;
 use tradewind_control::messages::peer::json::RejectedJson;
 use tradewind_control::messages::peer::json::status::{
     KnownOrchestrator, RuleCounts, StatusDocument,
@@ -61,7 +62,7 @@ pub(super) async fn status(State(server): State<ErasedArc<PeerState>>) -> Respon
         commit: release::commit_of(server.release).map(str::to_owned),
         cluster: head.map(|head| head.cluster.to_string()),
         fingerprint: head.map(|head| head.fingerprint.to_string()),
-        accepted: status.accepted.to_wire(),
+        accepted: server.disk.position().to_wire(),
         active: status.active.to_wire(),
         known: status.known.to_wire(),
         behind_ms: behind,
@@ -164,15 +165,29 @@ pub(super) async fn set_draining(
     let _ = server.notes.send(DriverMessage::input(Input::Drain(draining))).await;
 
     let mut body = json!({ "draining": draining });
-    if draining && keep {
-        let (done, settled) = tokio::sync::oneshot::channel();
+    if draining && !keep {
+        return problem::json(StatusCode::OK, &body);
+    }
+    if draining {
         let _ = server.notes.send(DriverMessage::KeepDrain).await;
-        // Wait until the drain is stored, because the caller may restart the node right after the
-        // response.
-        let _ = server.notes.send(DriverMessage::Settled(done)).await;
-        body["kept"] = settled.await.is_ok().into();
     }
 
+    // Wait until the change is stored, because the caller may restart the node right after the
+    // response.
+    let (done, settled) = tokio::sync::oneshot::channel();
+    let _ = server.notes.send(DriverMessage::Settled(done)).await;
+    let _ = settled.await;
+
+    let is_kept = server.view.load().keeps_drain;
+    if is_kept != draining
+        && let Some(why) = server.disk.last_error()
+    {
+        return problem::not_stored(&NotStored { why: why.to_string() }.to_string());
+    }
+
+    if draining {
+        body["kept"] = is_kept.into();
+    }
     problem::json(StatusCode::OK, &body)
 }
 

@@ -30,6 +30,7 @@ use crate::fleet_document;
 use crate::records::LedgerRecords;
 use crate::service::fleet;
 use crate::service::permissions::CallerPermissions;
+use crate::service::status::is_not_stored;
 use crate::shared::OrchestratorContext;
 use crate::store::history::HistoryEntry;
 use crate::store::recent_changes::Period;
@@ -184,6 +185,7 @@ async fn set_draining(
             StatusCode::OK,
             &json!({ "node": node.to_string(), "draining": draining }),
         ),
+        Err(status) if is_not_stored(&status) => problem::not_stored(status.message()),
         Err(status) if status.code() == tonic::Code::NotFound => {
             problem::response(StatusCode::NOT_FOUND, "no_such_node", status.message())
         }

@@ -14,6 +14,7 @@ use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
 
 use crate::service::problems::{SilenceChange, set_silence};
+use crate::service::status::is_not_stored;
 use crate::shared::OrchestratorContext;
 
 /// Serves `GET /v1/ended-problems`, which lists the errors and warnings that ended most recently.
@@ -34,8 +35,9 @@ pub(super) async fn silence(
         );
     };
 
-    let refusal = match set_silence(&shared, change, "page", &caller) {
+    let refusal = match set_silence(&shared, change, "page", &caller).await {
         Ok(silence) => return problem::json(StatusCode::OK, &json!(silence)),
+        Err(status) if is_not_stored(&status) => return problem::not_stored(status.message()),
         Err(refusal) => refusal,
     };
 

@@ -14,7 +14,7 @@ use tradewind_control::port::access::{PortAccess, refused};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::problem;
-use tradewind_control::port::purge_endpoint::{read_request, too_large};
+use tradewind_control::port::purge_endpoint::{read_request, respond, too_large};
 
 use crate::shared::OrchestratorContext;
 
@@ -46,10 +46,7 @@ pub(super) async fn purge(
         Err(response) => return *response,
     };
 
-    match shared.purges.issue(request, &shared.records, &shared.fleet).await {
-        Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
-        Err(why) => problem::response(StatusCode::SERVICE_UNAVAILABLE, "busy", &why.to_string()),
-    }
+    respond(shared.purges.issue(request, &shared.records, &shared.fleet).await)
 }
 
 /// Serves `GET /v1/purges`.

@@ -1,6 +1,6 @@
 //! The journal, the silences and the notifications of one orchestrator, and their file.
 //!
-//! Lock order: `journal` before `paging`. Neither is locked during IO.
+//! Lock order: `saving`, `journal`, `paging`. Only `saving` is locked during IO.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind};
@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tradewind_control::messages::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_control::messages::not_stored::NotStored;
 use tradewind_control::messages::paging::{Notification, Paging};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
@@ -19,7 +20,7 @@ use tradewind_monitor::fleet::problem_kind::ProblemKind;
 use tradewind_monitor::problems::assessment::presentation::ProblemLine;
 use tradewind_monitor::traffic::baselines::Baseline;
 use tradewind_monitor::traffic::fleet_traffic::FleetTraffic;
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::deferred;
 
 use super::entry::{JournalEntry, grouped, merge_group, severity};
 use super::journal::{MAX_ENTRIES, ProblemJournal};
@@ -34,6 +35,8 @@ const MAX_TEXT_BYTES: usize = 512;
 /// What an orchestrator keeps about the problems that it has found.
 pub struct OnCall {
     path: PathBuf,
+    /// Held during a save, so that an older state cannot overwrite a newer one.
+    saving: Mutex<()>,
     journal: Mutex<ProblemJournal>,
     /// The silences and notifications. Each change is sent to the other orchestrators.
     pub(crate) paging: watch::Sender<Paging>,
@@ -89,6 +92,7 @@ impl OnCall {
 
         OnCall {
             path,
+            saving: Mutex::default(),
             journal: Mutex::new(journal),
             paging: watch::Sender::new(paging),
             unsaved: Notify::new(),
@@ -98,7 +102,9 @@ impl OnCall {
         }
     }
 
-    pub(crate) fn save(&self) -> io::Result<()> {
+    /// Writes the state to its file. A failed write is retried automatically. This blocks.
+    pub(crate) fn save(&self) -> Result<(), NotStored> {
+        let _saving = self.saving.locked();
         let bytes = {
             let journal = self.journal.locked();
             serde_json::to_vec(&OnCallFile {
@@ -106,9 +112,12 @@ impl OnCall {
                 journal: &*journal,
                 paging: &*self.paging.borrow(),
                 baselines: self.baselines.locked().clone(),
-            })?
+            })
         };
-        private_file::replace(&self.path, &bytes)
+        let bytes = bytes.map_err(|error| NotStored { why: error.to_string() })?;
+
+        deferred::write(&self.path, &bytes);
+        deferred::failure(&self.path).map_or(Ok(()), |why| Err(NotStored { why }))
     }
 
     /// Records the findings of one evaluation, and returns the problems that have begun, become

@@ -215,7 +215,8 @@ fn nodes(fleet: &FleetState, recovered: &Recovered) -> Vec<RecoveryNode> {
 }
 
 fn recovery_node(follower: &Follower) -> RecoveryNode {
-    let reported = follower.report.as_ref().and_then(|report| report.accepted);
+    // A node with a failing disk holds newer rules than it has stored.
+    let reported = follower.report.as_ref().and_then(|report| report.accepted.max(report.active));
     let held = reported.or_else(|| follower.hello.head.map(|head| head.position()));
     RecoveryNode {
         node: follower.hello.node.to_string(),

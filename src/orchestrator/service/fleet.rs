@@ -14,6 +14,7 @@ use tradewind_control::messages::fleet::messages::NodePage;
 use tradewind_control::messages::fleet::outline::WantedDocument;
 use tradewind_control::messages::fleet::selection::FleetSelection;
 use tradewind_control::messages::groups_proto::group_rows;
+use tradewind_control::messages::not_stored::NotStored;
 use tradewind_control::messages::stream::follow_proto::drain_frame;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_model::ids::{NodeId, RuleId};
@@ -165,13 +166,22 @@ pub(crate) async fn drain(
     let order = DrainOrder { draining, keep };
     let stream = stream_for_orders(&shared.fleet, node, order)?;
 
-    // The order is complete once the node reports the wanted state.
-    let reported = || {
+    // The order is complete once the node reports the wanted state, and has stored it.
+    let applied = || {
         let followers = shared.fleet.followers();
-        let report = followers.get(node).and_then(|follower| follower.report.as_ref());
-        let has_yet_to_keep =
-            keep && followers.get(node).is_some_and(|it| it.keeps_drain() == Some(false));
-        report.is_some_and(|report| report.draining == draining) && !has_yet_to_keep
+        let follower = followers.get(node)?;
+        let report = follower.report.as_ref().filter(|report| report.draining == draining)?;
+        let is_pending = match follower.keeps_drain() {
+            Some(true) => !draining,
+            Some(false) => keep,
+            None => false,
+        };
+        if !is_pending {
+            return Some(Ok(()));
+        }
+
+        let alarm = if report.alarm.is_empty() { "no confirmation yet" } else { &report.alarm };
+        Some(Err(NotStored { why: format!("node {node}: {alarm}") }))
     };
 
     // Send the order, directly or through the node's orchestrator, and poll for that report.
@@ -185,7 +195,7 @@ pub(crate) async fn drain(
             }
             None => shared.fleet.orders.send(stream, vec![drain_frame(order)]).await,
         };
-        while sent && !reported() {
+        while sent && applied() != Some(Ok(())) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         sent
@@ -194,6 +204,7 @@ pub(crate) async fn drain(
     match timeout(TIMES.drained, done).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(status::not_at_node(node, "the node has just disconnected", "try again")),
+        Err(_) if let Some(Err(error)) = applied() => Err(status::not_stored(&error)),
         Err(_) => {
             let why = format!("node {node} did not confirm the change within {:?}", TIMES.drained);
             Err(status::not_at_node(node, &why, "tradewind status"))

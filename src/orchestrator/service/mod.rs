@@ -23,7 +23,7 @@ mod node_reports;
 mod purges;
 mod revocation;
 mod session;
-mod status;
+pub(crate) mod status;
 mod strict;
 mod sync;
 mod token_limits;

@@ -1,8 +1,13 @@
 //! The service for the problem journal, silences and the test of `--notify`.
 
+use std::time::Duration;
+
 use serde::Deserialize;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 use tradewind_control::messages::fleet::document::problems::Silence;
+use tradewind_control::messages::not_stored::NotStored;
 use tradewind_control::messages::paging::SilenceScope;
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::erased_arc::ErasedArc;
@@ -21,6 +26,9 @@ use super::{Reply, status};
 use crate::on_call::state::SilenceError;
 use crate::on_call::webhook::Undelivered;
 use crate::shared::OrchestratorContext;
+
+/// How long a change of a silence waits for the disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ProblemCalls {
     pub(super) shared: ErasedArc<OrchestratorContext>,
@@ -52,7 +60,7 @@ impl ProblemService for ProblemCalls {
         let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Trusted);
         let SetSilenceRequest { scope, name, duration_ms, reason, author } = request.into_inner();
         let change = SilenceChange { scope, name, duration_ms, reason };
-        let silence = set_silence(&self.shared, change, &author, &caller)?;
+        let silence = set_silence(&self.shared, change, &author, &caller).await?;
         Ok(Response::new(SetSilenceResponse { silence: Some(silence.to_wire()) }))
     }
 
@@ -76,9 +84,10 @@ impl ProblemService for ProblemCalls {
     }
 }
 
-/// Begins, replaces or ends a silence, if the caller may.
-pub(crate) fn set_silence(
-    shared: &OrchestratorContext,
+/// Begins, replaces or ends a silence, if the caller may. If the change cannot be stored, it takes
+/// effect, but this returns an error.
+pub(crate) async fn set_silence(
+    shared: &ErasedArc<OrchestratorContext>,
     request: SilenceChange,
     author: &str,
     caller: &Caller,
@@ -101,6 +110,13 @@ pub(crate) fn set_silence(
 
     let Silence { scope, name, reason, author, .. } = &silence;
     tracing::info!(scope, name, duration_ms, reason, author, "changed a silence");
+
+    let shared = shared.clone();
+    let saving = timeout(SAVE_TIMEOUT, spawn_blocking(move || shared.on_call.save()));
+    let Ok(Ok(saved)) = saving.await else {
+        return Err(status::not_stored(&NotStored::unfinished()));
+    };
+    saved.map_err(|error| status::not_stored(&error))?;
     Ok(silence)
 }
 

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use tradewind_control::messages::purges::request::PurgeRequest;
-use tradewind_control::messages::purges::response::{LISTED_PURGES, list_message};
+use tradewind_control::messages::purges::response::{LISTED_PURGES, PurgeError, list_message};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::erased_arc::ErasedArc;
 use tradewind_control::port::purge_permissions::limit_purges;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::purge_service_server::PurgeService;
 
-use super::Reply;
+use super::{Reply, status};
 use crate::fleet::state::FleetState;
 use crate::purges::OrchestratorPurges;
 use crate::records::LedgerRecords;
@@ -32,7 +32,8 @@ impl PurgeService for PurgeCalls {
 
         match self.purges.issue(request, &self.records, &self.fleet).await {
             Ok(purged) => Ok(Response::new(purged.message())),
-            Err(refused) => Err(Status::resource_exhausted(refused.to_string())),
+            Err(PurgeError::Refused(why)) => Err(Status::resource_exhausted(why.to_string())),
+            Err(PurgeError::NotStored(error)) => Err(status::not_stored(&error)),
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 use tradewind_control::messages::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
+use tradewind_control::messages::not_stored::{NotStored, REASON_NOT_STORED};
 use tradewind_identity::grant::REVOKED_CERTIFICATE;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::Position;
@@ -121,6 +122,16 @@ pub(super) fn failed(error: &DriverError) -> Status {
         DriverError::Stopped => (Code::Unavailable, "STOPPED"),
     };
     with_reason(code, reason, error, [])
+}
+
+/// The status for a change that has taken effect without being stored.
+pub(super) fn not_stored(error: &NotStored) -> Status {
+    let next = [("next", NotStored::NEXT.to_owned())];
+    with_reason(Code::ResourceExhausted, REASON_NOT_STORED, error, next)
+}
+
+pub(crate) fn is_not_stored(status: &Status) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == REASON_NOT_STORED)
 }
 
 pub(super) fn no_rule(id: &RuleId) -> Status {

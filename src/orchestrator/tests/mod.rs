@@ -6,6 +6,7 @@ mod fixtures;
 mod controllers;
 mod crashing;
 mod crowds;
+mod failing_disk;
 mod following;
 mod formats;
 mod groups;

@@ -415,6 +415,7 @@ impl Engine {
 
         let indirect_reports = self.take_indirect_reports(now);
         self.effects.push_back(Effect::SendReport(Report {
+            // The driver replaces this with the position that has reached the disk.
             accepted: self.replica.position(),
             active: self.active,
             path: self.replica.path,

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod dashboard;
+mod failing_disk;
 pub mod incident;
 mod leaving;
 mod node_states;

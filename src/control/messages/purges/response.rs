@@ -11,8 +11,11 @@ use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::purge::Scope;
+use tradewind_replication::purges::effects::PurgeRefused;
 use tradewind_replication::purges::issuer::Receipt;
 use tradewind_replication::purges::logs::PurgeLogs;
+
+use crate::messages::not_stored::NotStored;
 
 /// The number of purges that `tradewind purge --list` and `GET /v1/purges` show.
 pub const LISTED_PURGES: usize = 100;
@@ -30,6 +33,17 @@ pub struct Purged {
     pub progress: Option<Progress>,
     /// Why the purges may cover less than the caller expects.
     pub warnings: Vec<String>,
+}
+
+/// Why a purge request has not succeeded.
+#[derive(Debug, thiserror::Error)]
+pub enum PurgeError {
+    /// Nothing was purged.
+    #[error(transparent)]
+    Refused(#[from] PurgeRefused),
+    /// The purges were issued, and they spread as usual.
+    #[error(transparent)]
+    NotStored(#[from] NotStored),
 }
 
 impl Purged {

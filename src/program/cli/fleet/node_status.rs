@@ -27,7 +27,7 @@ pub(super) fn text(status: &StatusDocument) -> String {
 }
 
 fn state(status: &StatusDocument) -> &'static str {
-    if status.drain_kept {
+    if status.draining && status.drain_kept {
         "draining (persists across restarts)"
     } else if status.draining {
         "draining"

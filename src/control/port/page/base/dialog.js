@@ -37,7 +37,8 @@ export function drawDialog(newest) {
   show(dialog, h("form", {},
     h("h2", { id: "dialog-title" }, action.title(values)),
     stage === "done" ? [
-      h("p", { class: "good", role: "status" }, action.done(values, answer)),
+      failure ? h("p", { class: "bad", role: "alert" }, withCode(failure))
+        : h("p", { class: "good", role: "status" }, action.done(values, answer)),
       answer?.warnings?.map((warning) => h("p", { class: "warn" }, withCode(warning))),
     ] : [
       h("div", { class: "fields" }, action.fields?.(values, fleet).map((one) => field(one, values))),
@@ -83,7 +84,13 @@ dialog.addEventListener("submit", async (event) => {
   const requests = [open.action.request(open.values, fleet)].flat();
   drawDialog(fleet);
   try {
-    for (const { path, body } of requests) confirmed.answer = await post(path, body);
+    for (const { path, body } of requests) {
+      confirmed.answer = await post(path, body).catch((error) => {
+        // The change has taken effect, so the remaining requests are still sent.
+        if (error.code !== "applied_not_stored") throw error;
+        confirmed.failure = `Not stored: ${error.message}`;
+      });
+    }
     confirmed.stage = "done";
   } catch (error) {
     Object.assign(confirmed, { failure: `Not done: ${error.message}`, stage: "asking" });

@@ -39,5 +39,6 @@ async function send(path, options) {
   if (response.status === 401) location.reload();
   if (response.ok) return response;
   const body = await bodyOf(response);
-  throw new Error(body?.detail ?? body?.title ?? `the answer is ${response.status}`);
+  const error = new Error(body?.detail ?? body?.title ?? `the answer is ${response.status}`);
+  throw Object.assign(error, { code: body?.code });
 }
