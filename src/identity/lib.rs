@@ -14,7 +14,6 @@
 pub mod authority;
 pub mod grant;
 pub mod group_token;
-pub mod host_expression;
 pub mod hosts;
 pub mod name;
 pub mod pools;

@@ -15,7 +15,8 @@ use std::rc::Rc;
 
 use regex_automata::meta::Regex;
 use serde_json::{Value, json};
-use tradewind_model::limits::CONDITIONS;
+use tradewind_matching::expression;
+use tradewind_model::limits::{CONDITIONS, REGEX_BYTES};
 
 use super::alternative::{Alternative, PathCondition, condition_rank, negations, overlap, unmet};
 use super::draft::Draft;
@@ -286,7 +287,10 @@ impl EarlierAlternative {
     fn host_regex(&self) -> Option<&Regex> {
         let compile = || {
             let text = self.alternative.get("hostRegex").and_then(Value::as_str)?;
-            Regex::new(&format!("^(?:{text})$")).ok()
+            if text.len() > REGEX_BYTES {
+                return None;
+            }
+            expression::compile(text).ok()
         };
         self.host_regex.get_or_init(compile).as_ref()
     }

@@ -4,8 +4,12 @@
 //! Finding groups needs a second compiled form of each expression. Only rules that use captures
 //! have it.
 
+use std::slice;
+
 use regex_automata::meta::Regex;
 use regex_automata::util::primitives::PatternID;
+use regex_syntax::ast::parse::Parser;
+use regex_syntax::ast::{Ast, GroupKind};
 use tradewind_model::rule::{Alternative, HostPattern, PathMatch};
 
 use super::condition::Conditions;
@@ -39,7 +43,7 @@ struct CaptureGroups {
 pub struct Captured(Vec<(String, String)>);
 
 /// The names of the groups of an expression.
-pub(crate) fn names(pattern: &str) -> Vec<String> {
+pub fn names(pattern: &str) -> Vec<String> {
     // Skip the slow compilation if the expression has no named groups, as most do not.
     if !pattern.contains("(?<") && !pattern.contains("(?P<") {
         return Vec::new();
@@ -49,8 +53,36 @@ pub(crate) fn names(pattern: &str) -> Vec<String> {
     groups_of(&regex).map(str::to_owned).collect()
 }
 
-/// The capture names that all of these alternatives have in common.
-pub fn common_names(alternatives: &[Alternative]) -> Vec<String> {
+/// Like `names`, but without compiling the expression, so the groups may be unusable.
+pub fn written_names(pattern: &str) -> Vec<String> {
+    fn add(tree: &Ast, names: &mut Vec<String>) {
+        let parts = match tree {
+            Ast::Group(group) => {
+                if let GroupKind::CaptureName { name, .. } = &group.kind {
+                    names.push(name.name.clone());
+                }
+                slice::from_ref(&*group.ast)
+            }
+            Ast::Repetition(repetition) => slice::from_ref(&*repetition.ast),
+            Ast::Concat(concat) => &concat.asts,
+            Ast::Alternation(alternation) => &alternation.asts,
+            _ => &[],
+        };
+        for part in parts {
+            add(part, names);
+        }
+    }
+
+    let mut names = Vec::new();
+    if let Ok(tree) = Parser::new().parse(pattern) {
+        add(&tree, &mut names);
+    }
+    names
+}
+
+/// The capture names that all of these alternatives have in common. `names` is [`names`] or
+/// [`written_names`].
+pub fn common_names(alternatives: &[Alternative], names: fn(&str) -> Vec<String>) -> Vec<String> {
     let of = |alternative: &Alternative| -> Vec<String> {
         expressions(alternative).into_iter().flatten().flat_map(names).collect()
     };

@@ -3,16 +3,26 @@
 //! Most expressions are compiled to match bytes, because correctly encoded paths are ASCII. A
 //! Unicode class such as `\w` takes 500 KB when it is repeated nine times. The same class in ASCII
 //! takes 10 KB, and compiles forty times as fast.
+//!
+//! Invariant: every expression passes through `translate`, because the library alone takes seconds
+//! for some short expressions.
+
+mod case_folding;
+mod unicode_classes;
 
 use std::error::Error;
 
 use regex_automata::hybrid::dfa::DFA;
 use regex_automata::meta::{self, Regex};
-use regex_automata::nfa::thompson::{self, WhichCaptures};
-use regex_automata::util::syntax;
+use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
 use regex_automata::{Anchored, Input};
+use regex_syntax::ast::Ast;
+use regex_syntax::ast::parse::Parser;
 use regex_syntax::hir::Hir;
-use tradewind_model::limits::REGEX_NFA_BYTES;
+use regex_syntax::hir::translate::TranslatorBuilder;
+use tradewind_model::limits::{REGEX_BYTES, REGEX_NFA_BYTES};
+
+use self::unicode_classes::UnicodeUse;
 
 /// The error for an expression that is invalid or too large.
 #[derive(Debug)]
@@ -67,7 +77,7 @@ impl PartialEq for HostExpressions {
 ///
 /// # Errors
 /// Fails if the expression is invalid or too large.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, RegexRefused> {
+pub fn compile(pattern: &str) -> Result<Regex, RegexRefused> {
     compile_text(pattern, &whole(pattern))
 }
 
@@ -84,16 +94,54 @@ pub(crate) fn compile_search(pattern: &str, ignore_case: bool) -> Result<Regex, 
 /// # Errors
 /// Fails if the expression is invalid or too large.
 pub(crate) fn compile_capturing(pattern: &str) -> Result<Regex, RegexRefused> {
-    let whole = whole(pattern);
+    let parsed = parse_text(pattern, &whole(pattern))?;
     let config = meta::Config::new().nfa_size_limit(Some(REGEX_NFA_BYTES * 4));
-    let built = Regex::builder().syntax(syntax_of(&whole)).configure(config).build(&whole);
+    let built = Regex::builder().configure(config).build_from_hir(&parsed);
     built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
 }
 
 /// The syntax tree of a path expression, as `compile` reads it.
 pub(super) fn parse(pattern: &str) -> Option<Hir> {
-    let whole = whole(pattern);
-    syntax::parse_with(&whole, &syntax_of(&whole)).ok()
+    parse_text(pattern, &whole(pattern)).ok()
+}
+
+/// Parses an expression from the configuration of another proxy, with Unicode classes.
+///
+/// # Errors
+/// Fails if the expression is invalid, or longer than a rule allows.
+pub fn parse_unicode(pattern: &str) -> Result<Hir, RegexRefused> {
+    if pattern.len() > REGEX_BYTES {
+        let reason = format!("a regular expression must not exceed {REGEX_BYTES} bytes");
+        return Err(RegexRefused { pattern: pattern.to_owned(), reason, too_large: true });
+    }
+    translate(pattern, pattern, true)
+}
+
+/// Compiles an expression as `parse_unicode` reads it. It may match anywhere in a text.
+///
+/// # Errors
+/// Fails if the expression is invalid or too large.
+pub fn compile_unicode(pattern: &str) -> Result<Regex, RegexRefused> {
+    let built = Regex::builder().build_from_hir(&parse_unicode(pattern)?);
+    built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
+}
+
+/// The automaton of an expression that must match a whole text; `None` if the expression is invalid
+/// or too large.
+pub(super) fn automaton(pattern: &str) -> Option<NFA> {
+    automaton_of(pattern, &whole(pattern)).ok()
+}
+
+/// Counts the classes that make an expression slow to compile, without compiling it. Returns 0 for
+/// an expression that does not use Unicode, or that has a syntax error.
+pub fn count_unicode_classes(pattern: &str) -> usize {
+    // Skip parsing if the text has no way to name a character outside ASCII.
+    if pattern.is_ascii() && !pattern.contains('\\') && !pattern.contains("(?") {
+        return 0;
+    }
+
+    let Ok(tree) = syntax_tree(pattern, pattern) else { return 0 };
+    UnicodeUse::of(pattern, &tree).count()
 }
 
 /// Compiles a syntax tree; `None` if it is too large.
@@ -102,7 +150,8 @@ pub(super) fn compile_parsed(expression: &Hir) -> Option<Regex> {
 }
 
 fn compile_text(pattern: &str, text: &str) -> Result<Regex, RegexRefused> {
-    let built = Regex::builder().syntax(syntax_of(text)).configure(without_captures()).build(text);
+    let parsed = parse_text(pattern, text)?;
+    let built = Regex::builder().configure(without_captures()).build_from_hir(&parsed);
     built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
 }
 
@@ -135,32 +184,30 @@ pub fn compiled_search_bytes(pattern: &str, ignore_case: bool) -> Result<usize, 
 fn bytes_of(pattern: &str, text: &str) -> Result<usize, RegexRefused> {
     // Parse the bare pattern first. An invalid pattern such as ")(" would become valid inside the
     // group that `text` wraps around it.
-    syntax::parse(pattern).map_err(|error| refused(pattern, &error, false))?;
+    let tree = syntax_tree(pattern, pattern)?;
+    if UnicodeUse::of(pattern, &tree).has_flag {
+        // Byte syntax would accept an expression that matches invalid UTF-8, such as `(?-u:\xFF)`.
+        translate(pattern, pattern, true)?;
+    }
 
+    Ok(MATCHER_BYTES + automaton_of(pattern, text)?.memory_usage() * AUTOMATA)
+}
+
+fn automaton_of(pattern: &str, text: &str) -> Result<NFA, RegexRefused> {
+    let parsed = parse_text(pattern, text)?;
     let config = thompson::Config::new()
         .which_captures(WhichCaptures::None)
         .nfa_size_limit(Some(REGEX_NFA_BYTES));
-    let built = thompson::Compiler::new().syntax(syntax_of(text)).configure(config).build(text);
-    let automaton = built.map_err(|error| {
-        let source = error.source().unwrap_or(&error);
-        refused(pattern, source, error.size_limit().is_some())
-    })?;
-
-    Ok(MATCHER_BYTES + automaton.memory_usage() * AUTOMATA)
+    let built = thompson::Compiler::new().configure(config).build_from_hir(&parsed);
+    built.map_err(|error| refused(pattern, &error, error.size_limit().is_some()))
 }
 
 /// Whether a match of the expression can begin like a path: with `/`, or with `*` for OPTIONS. Also
 /// returns `true` if this cannot be determined.
 pub fn can_match_a_path(pattern: &str) -> bool {
-    let whole = whole(pattern);
-    let Ok(automaton) = DFA::builder()
-        .syntax(syntax_of(&whole))
-        .thompson(thompson::Config::new().which_captures(WhichCaptures::None))
-        .configure(DFA::config().skip_cache_capacity_check(true).unicode_word_boundary(true))
-        .build(&whole)
-    else {
-        return true;
-    };
+    let Some(nfa) = automaton(pattern) else { return true };
+    let config = DFA::config().skip_cache_capacity_check(true).unicode_word_boundary(true);
+    let Ok(automaton) = DFA::builder().configure(config).build_from_nfa(nfa) else { return true };
 
     let mut cache = automaton.create_cache();
     let input = Input::new("/").anchored(Anchored::Yes);
@@ -189,11 +236,28 @@ fn search(pattern: &str, ignore_case: bool) -> String {
     if ignore_case { format!("(?i:{pattern})") } else { format!("(?:{pattern})") }
 }
 
-/// Selects byte syntax, unless the expression contains a Unicode character or class.
-fn syntax_of(text: &str) -> syntax::Config {
-    let bytes = syntax::Config::new().unicode(false).utf8(false);
-    let is_plain = text.is_ascii() && syntax::parse_with(text, &bytes).is_ok();
-    if is_plain { bytes } else { syntax::Config::new() }
+/// Parses the `text` that wraps `pattern`. Uses byte syntax, unless the expression contains a
+/// Unicode character or class.
+fn parse_text(pattern: &str, text: &str) -> Result<Hir, RegexRefused> {
+    if text.is_ascii()
+        && let Ok(parsed) = translate(pattern, text, false)
+    {
+        return Ok(parsed);
+    }
+    translate(pattern, text, true)
+}
+
+fn translate(pattern: &str, text: &str, is_unicode: bool) -> Result<Hir, RegexRefused> {
+    let mut tree = syntax_tree(pattern, text)?;
+    let folded = case_folding::fold_classes(text, &mut tree, is_unicode);
+    folded.map_err(|error| refused(pattern, &error, false))?;
+
+    let mut translator = TranslatorBuilder::new().unicode(is_unicode).utf8(is_unicode).build();
+    translator.translate(text, &tree).map_err(|error| refused(pattern, &error, false))
+}
+
+fn syntax_tree(pattern: &str, text: &str) -> Result<Ast, RegexRefused> {
+    Parser::new().parse(text).map_err(|error| refused(pattern, &error, false))
 }
 
 /// The measured fixed size of a matcher, however short its expression is.
@@ -223,6 +287,30 @@ mod tests {
         for bad in ["(", "a{1,99999}{1,99999}", "[", "\\", "(?P<", "*"] {
             assert!(compile(bad).is_err(), "{bad}");
             assert!(compiled_bytes(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn many_huge_classes_compile_without_regard_to_case() {
+        let pattern = format!("(?i)/é{}", r"\p{Any}".repeat(100));
+
+        assert!(compiled_bytes(&pattern).is_ok());
+        assert!(compile(&pattern).unwrap().is_match(&format!("/É{}", "x".repeat(100))));
+    }
+
+    #[test]
+    fn deeply_nested_classes_compile() {
+        let pattern = format!("(?i){}é{}", "[".repeat(240), "]".repeat(240));
+
+        assert!(compile(&pattern).unwrap().is_match("É"));
+    }
+
+    #[test]
+    fn unknown_property_and_invalid_utf8_are_rejected() {
+        for (pattern, reason) in
+            [(r"(?i)[a\p{Nope}]", "property not found"), (r"(?-u:\xFF)", "invalid UTF-8")]
+        {
+            assert!(compiled_bytes(pattern).unwrap_err().reason.contains(reason), "{pattern}");
         }
     }
 

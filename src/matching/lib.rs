@@ -11,6 +11,7 @@
 pub mod captures;
 pub mod condition;
 pub mod expression;
+pub mod host_expression;
 pub mod matcher;
 pub mod path_prefix;
 pub mod pools;

@@ -10,7 +10,8 @@ use tradewind_model::rule::{Alternative, PathMatch, Rule};
 
 use super::expression::{self, RegexRefused};
 
-/// The memory that expressions take, by rule, and the limit for all of them.
+/// The size of expressions by rule, and the limit for all of them. The size is their memory, or the
+/// number of their Unicode classes.
 #[derive(Clone, Debug)]
 pub struct RegexSizes {
     limit: usize,
@@ -29,28 +30,47 @@ pub fn of_rule(rule: &Rule) -> Result<usize, RegexRefused> {
 
 /// Estimates the memory of all expressions of one alternative, in bytes.
 pub fn of_alternative(alternative: &Alternative) -> Result<usize, RegexRefused> {
-    let path = match &alternative.path {
-        Some(PathMatch::Regex(pattern)) => expression::compiled_bytes(pattern)?,
-        Some(PathMatch::Exact(_) | PathMatch::Prefix(_)) | None => 0,
-    };
-    let Some(further) = &alternative.further else { return Ok(path) };
-
-    let host = further.host.as_deref().map_or(Ok(0), expression::compiled_bytes)?;
-    let texts = further.headers.iter().chain(&further.query).map(|text| match &text.text {
-        TextCondition::Regex(pattern) => {
-            expression::compiled_search_bytes(pattern, text.ignore_case)
+    let bytes = |expression| match expression {
+        Expression::Whole(pattern) => expression::compiled_bytes(pattern),
+        Expression::Search { pattern, ignore_case } => {
+            expression::compiled_search_bytes(pattern, ignore_case)
         }
-        _ => Ok(0),
-    });
-    let texts: usize = texts.sum::<Result<usize, RegexRefused>>()?;
-    let not: usize = further.not.iter().map(of_alternative).sum::<Result<usize, RegexRefused>>()?;
+    };
+    expressions(alternative).into_iter().map(bytes).sum()
+}
 
-    Ok(path + host + texts + not)
+/// Counts the Unicode classes in all expressions of a rule.
+pub fn unicode_classes(rule: &Rule) -> usize {
+    let count = |(Expression::Whole(pattern) | Expression::Search { pattern, .. })| {
+        expression::count_unicode_classes(pattern)
+    };
+    rule.conditions().flat_map(expressions).map(count).sum()
+}
+
+enum Expression<'r> {
+    Whole(&'r str),
+    Search { pattern: &'r str, ignore_case: bool },
+}
+
+fn expressions(alternative: &Alternative) -> Vec<Expression<'_>> {
+    let mut found = Vec::new();
+    if let Some(PathMatch::Regex(pattern)) = &alternative.path {
+        found.push(Expression::Whole(pattern));
+    }
+    let Some(further) = &alternative.further else { return found };
+
+    found.extend(further.host.as_deref().map(Expression::Whole));
+    for text in further.headers.iter().chain(&further.query) {
+        if let TextCondition::Regex(pattern) = &text.text {
+            found.push(Expression::Search { pattern, ignore_case: text.ignore_case });
+        }
+    }
+    found.extend(further.not.iter().flat_map(expressions));
+    found
 }
 
 impl RegexSizes {
-    /// Creates an empty tracker with a limit in bytes: `limits::REGEX_LEDGER_BYTES` or
-    /// `REGEX_NODE_BYTES`.
+    /// Creates an empty tracker with a limit, such as `limits::REGEX_NODE_BYTES`.
     pub fn new(limit: usize) -> RegexSizes {
         RegexSizes { limit, by_rule: OrdMap::new(), all: 0 }
     }
@@ -60,17 +80,20 @@ impl RegexSizes {
         self.limit = bytes;
     }
 
-    /// Checks that a rule fits when it replaces the rule with the same id. A rule that needs no
-    /// more memory than its previous version always fits.
+    /// Returns the size of all rules if a rule does not fit when it replaces the rule with the same
+    /// id. A rule that is no larger than its previous version always fits.
+    pub fn excessive_total(&self, id: &RuleId, size: usize) -> Option<usize> {
+        let before = self.by_rule.get(id).copied().unwrap_or_default();
+        let all = self.all - before + size;
+        (all > self.limit && size > before).then_some(all)
+    }
+
+    /// Checks that the memory of a rule fits, as `excessive_total` decides.
     ///
     /// # Errors
     /// Fails with the total size that all rules would need.
     pub fn check(&self, id: &RuleId, bytes: usize) -> Result<(), RegexRefused> {
-        let before = self.by_rule.get(id).copied().unwrap_or_default();
-        let all = self.all - before + bytes;
-        if all <= self.limit || bytes <= before {
-            return Ok(());
-        }
+        let Some(all) = self.excessive_total(id, bytes) else { return Ok(()) };
 
         let reason = format!(
             "the compiled path regexes of all rules would need {} MiB, which exceeds the limit of \

@@ -217,6 +217,13 @@ pub const REGEX_LEDGER_BYTES: usize = 512 << 20;
 /// node's own rules.
 pub const REGEX_NODE_BYTES: usize = 640 << 20;
 
+/// Maximum Unicode classes in the regexes of a new rule. A large class counts as ten.
+pub const REGEX_RULE_CLASSES: usize = 10_000;
+
+/// Maximum Unicode classes in the regexes of one write, and of a whole ledger. They take about as
+/// long to compile as `REGEX_LEDGER_BYTES` of automata. Stored rules may exceed the limit.
+pub const REGEX_LEDGER_CLASSES: usize = 100_000;
+
 /// Maximum attempts of a retry policy.
 pub const RETRY_ATTEMPTS: u32 = 10;
 

@@ -19,9 +19,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tradewind_identity::host_expression::matches_any;
 use tradewind_identity::hosts::covers;
 use tradewind_identity::name::Identity;
+use tradewind_matching::host_expression::matches_any;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::HostPattern;
 use tradewind_replication::protection::host_index::HostIndex;

@@ -1,6 +1,7 @@
 //! The matches of an HTTPRoute, and the conditions that a GRPCRoute shares with them.
 
 use serde_json::{Map, Value, json};
+use tradewind_matching::expression::parse_unicode;
 
 use super::api::checked::Checked;
 use super::api::route::{HttpMatch, MatchType, NamedValueMatch};
@@ -20,15 +21,15 @@ pub(super) struct Match {
 impl Match {
     /// Whether rules support a regular expression. If not, the match is closed.
     pub(super) fn check_expression(&mut self, expression: &str) -> bool {
-        let is_supported = regex_syntax::Parser::new().parse(expression).is_ok();
-        if !is_supported {
+        let Err(refused) = parse_unicode(expression) else { return true };
+
+        self.notes.push(if refused.too_large {
+            Note::closing(format!("matches: {}", refused.reason), "split it into several matches")
+        } else {
             let what = format!("matches: the regular expression {expression} is not supported");
-            self.notes.push(Note::closing(
-                what,
-                "rewrite the expression without look-around or backreferences",
-            ));
-        }
-        is_supported
+            Note::closing(what, "rewrite the expression without look-around or backreferences")
+        });
+        false
     }
 }
 

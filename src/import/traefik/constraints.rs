@@ -1,8 +1,11 @@
 //! The expression in `constraints` of Traefik's Docker provider, which selects containers by label.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use regex_automata::meta::Regex;
+use tradewind_matching::expression::compile_unicode;
+use tradewind_model::limits::CONDITIONS;
 
 use super::rule_syntax::{Matcher, conjunctions};
 
@@ -20,13 +23,15 @@ struct LabelCondition {
 #[derive(Debug)]
 enum ExpectedLabel {
     Value(String),
-    Regex(Regex),
+    Regex(Arc<Regex>),
 }
 
 impl Constraints {
     pub(crate) fn parse(text: &str) -> Result<Constraints, String> {
+        let mut compiled = BTreeMap::new();
         let alternatives = conjunctions(text)?.into_iter();
-        let alternatives = alternatives.map(|all| all.iter().map(condition).collect());
+        let alternatives =
+            alternatives.map(|all| all.iter().map(|it| condition(it, &mut compiled)).collect());
         Ok(Constraints(alternatives.collect::<Result<_, _>>()?))
     }
 
@@ -48,13 +53,13 @@ impl Constraints {
     }
 }
 
-fn condition(matcher: &Matcher) -> Result<LabelCondition, String> {
+fn condition(
+    matcher: &Matcher,
+    compiled: &mut BTreeMap<String, Arc<Regex>>,
+) -> Result<LabelCondition, String> {
     let (label, expected) = match (matcher.name.as_str(), &matcher.arguments[..]) {
         ("Label", [label, value]) => (label, ExpectedLabel::Value(value.clone())),
-        ("LabelRegex", [label, regex]) => {
-            let regex = Regex::new(regex).map_err(|error| format!("{regex}: {error}"))?;
-            (label, ExpectedLabel::Regex(regex))
-        }
+        ("LabelRegex", [label, regex]) => (label, ExpectedLabel::Regex(compile(regex, compiled)?)),
         (name, _) => {
             return Err(format!(
                 "invalid constraint {name}: expected Label or LabelRegex with two arguments"
@@ -62,4 +67,18 @@ fn condition(matcher: &Matcher) -> Result<LabelCondition, String> {
         }
     };
     Ok(LabelCondition { label: label.clone(), expected, is_negated: matcher.is_negated })
+}
+
+/// Compiles each distinct expression once, because it may be part of many alternatives.
+fn compile(text: &str, compiled: &mut BTreeMap<String, Arc<Regex>>) -> Result<Arc<Regex>, String> {
+    if let Some(regex) = compiled.get(text) {
+        return Ok(regex.clone());
+    }
+    if compiled.len() == CONDITIONS {
+        return Err(format!("at most {CONDITIONS} different regular expressions are allowed"));
+    }
+
+    let regex = Arc::new(compile_unicode(text).map_err(|why| format!("{text}: {}", why.reason))?);
+    compiled.insert(text.to_owned(), regex.clone());
+    Ok(regex)
 }

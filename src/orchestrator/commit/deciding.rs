@@ -297,7 +297,7 @@ impl DecisionState {
         let index = || shared.records.facts().ports;
         let checked = PortIndex::check_conflicts(index, published, before, &write.intents);
         checked.map_err(DriverError::Port)?;
-        self.expressions.after(&write.intents).map_err(DriverError::Expressions)
+        self.expressions.after(write).map_err(DriverError::Expressions)
     }
 
     fn handle_head(

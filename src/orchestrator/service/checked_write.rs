@@ -59,7 +59,8 @@ pub(crate) async fn write_and_warn(
     });
 
     let failed = |_| DriverError::Unavailable("failed to compare the rules".to_owned());
-    let (write, warnings) = comparing.await.map_err(failed)??;
+    let (mut write, warnings) = comparing.await.map_err(failed)??;
+    write.is_restoring = provenance == Provenance::Known;
 
     let author = write.note.author().to_owned();
     let is_dry_run = write.dry_run;

@@ -20,6 +20,8 @@ pub struct Write {
     pub renamed: BTreeMap<RuleId, RuleId>,
     /// Whether to compute the response without changing anything.
     pub dry_run: bool,
+    /// Whether the rules were stored before, so that limits for new rules do not apply.
+    pub is_restoring: bool,
     /// The author and message of the commit.
     pub note: CommitNote,
     /// The ids of marks to add. A mark is a record that spreads like a rule, but is retired from

@@ -429,12 +429,15 @@ fn read_parts(
     let parsed = parse_parts(id.clone(), data, at.clone(), state, &mut found);
     let Err(problems) = found.finish(Some(())) else { return parsed };
 
-    // The rule is invalid as a new rule, but may already be stored with the same data.
-    let unchanged = state.again_as_accepted(|state| {
+    // The rule is invalid as a new rule, but may already be stored with the same data. Compare it
+    // first, because the expressions of a stored rule are compiled even beyond the limits.
+    let mut read_if_stored = |state: &mut ReadState| {
         let mut found = Findings::default();
-        let parsed = parse_parts(id, data, at, state, &mut found);
+        let parsed = parse_parts(id.clone(), data, at.clone(), state, &mut found);
         found.finish(parsed).ok().filter(|rule| is_stored(&rule.id, &rule.data))
-    });
+    };
+    let compared = read_if_stored(&mut ReadState::of_comparison());
+    let unchanged = compared.and_then(|_| state.again_as_accepted(read_if_stored));
 
     match &unchanged {
         Some(rule) => state.tolerated.push((rule.id.clone(), problems)),

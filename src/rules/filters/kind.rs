@@ -2,7 +2,6 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use tradewind_matching::captures::common_names;
 use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter};
 
@@ -139,9 +138,9 @@ pub(crate) struct RuleMatch {
 impl RuleMatch {
     /// Returns a copy that includes the groups which a filter's `when` captures. If `match`
     /// captures the same name, it takes precedence.
-    pub(super) fn with_groups_of(&self, when: &[Alternative]) -> RuleMatch {
+    pub(super) fn with_groups_of(&self, when: &[Alternative], state: &ReadState) -> RuleMatch {
         let mut captures = self.captures.clone();
-        for name in common_names(when) {
+        for name in state.capture_names(when) {
             // Qualify the name with a hash of the conditions. Two filters then share a group only
             // if their conditions are equal and so capture the same value, whether they are in a
             // rule or in a site.

@@ -89,7 +89,7 @@ pub(crate) fn read(
         // Read its settings, which may use the groups that the conditions capture.
         let Some(kind) = kind.and_then(named) else { continue };
         let settings = section.section(kind.name, findings);
-        let matching = &reading.matching.with_groups_of(&when);
+        let matching = &reading.matching.with_groups_of(&when, reading.state);
         let mut reading = ReadContext { matching, state: reading.state };
         let filter = settings.and_then(|mut it| (kind.read)(&mut it, &mut reading, findings));
         let Some(filter) = filter else { continue };

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use tradewind_matching::expression;
 use tradewind_matching::expression::RegexRefused;
-use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
+use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES, REGEX_NFA_BYTES};
 use tradewind_model::network::Network;
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
@@ -18,6 +18,10 @@ use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::syntax::read_state::ReadState;
 use crate::syntax::section::{Normal, Section};
 use crate::syntax::{hidden, never_matches, text};
+
+/// The least memory that each byte of a new expression counts as. Literal text takes more, but an
+/// expression such as `(?:…){0}` takes time to parse and compiles to nothing.
+const BYTES_PER_SOURCE_BYTE: usize = 64;
 
 /// Reads the list of conditions under `key`, which may have at most `most` entries. Each entry is
 /// one alternative.
@@ -211,14 +215,27 @@ fn checked_regex(
         return Err(InvalidValue::new("the regular expression must not be empty"));
     }
 
-    if state.is_exceeded() {
-        // Skip compiling, which would take long. The exceeded memory limit is already reported.
+    if state.skips_compiling() {
         return Ok(text.to_owned());
     }
+    if state.is_new() {
+        state.take_classes(expression::count_unicode_classes(text))?;
+    }
 
-    let bytes = size(text).map_err(|refused| regex_error(text, &refused))?;
+    // Count an expression that is refused too, because the work of compiling it has been done.
+    let bytes = match size(text) {
+        Ok(bytes) => bytes,
+        Err(refused) => {
+            if refused.too_large {
+                state.take_regex(REGEX_NFA_BYTES)?;
+            }
+            return Err(regex_error(text, &refused));
+        }
+    };
+    let least = if state.is_new() { text.len() * BYTES_PER_SOURCE_BYTE } else { 0 };
+    state.take_regex(bytes.max(least))?;
+
     never_matches(text)?;
-    state.take_regex(bytes)?;
     Ok(text.to_owned())
 }
 

@@ -1,5 +1,5 @@
 //! The state that is shared while the rules of one document are validated: whether the rules are
-//! new, how much memory their compiled expressions take, and how much work hints have taken.
+//! new, how much memory and work their expressions take, and how much work hints have taken.
 //!
 //! `matching::expression` measures each expression. Once a limit is exceeded, nothing more
 //! is compiled, because a document within all other limits could otherwise take hours.
@@ -7,8 +7,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tradewind_matching::captures;
 use tradewind_model::ids::RuleId;
-use tradewind_model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
+use tradewind_model::limits::{
+    REGEX_LEDGER_BYTES, REGEX_LEDGER_CLASSES, REGEX_RULE_BYTES, REGEX_RULE_CLASSES,
+};
+use tradewind_model::rule::Alternative;
 
 use crate::syntax::problems::{InvalidValue, ProblemCode, Problems};
 
@@ -16,6 +20,9 @@ use crate::syntax::problems::{InvalidValue, ProblemCode, Problems};
 /// Each guess for an ordinary rule takes 1 KiB. The limit keeps a hostile document from costing
 /// more than a large valid one.
 const TRIAL_BYTES_MAX: usize = 16 << 20;
+
+/// What one Unicode class costs of that budget, because it takes about as long as an ordinary rule.
+const TRIAL_BYTES_PER_CLASS: usize = 1 << 10;
 
 /// Whether the rule with this id is stored with exactly this data.
 pub type IsStored = Arc<dyn Fn(&RuleId, &Bytes) -> bool + Send + Sync>;
@@ -28,6 +35,9 @@ pub struct ReadState {
     is_new: bool,
     is_in_store: bool,
     allows_hidden_secrets: bool,
+    skips_compiling: bool,
+    regex_classes_in_rule: usize,
+    regex_classes: usize,
     regex_bytes_in_rule: usize,
     regex_bytes: usize,
     trial_bytes: usize,
@@ -42,6 +52,9 @@ impl ReadState {
             is_new: true,
             is_in_store: false,
             allows_hidden_secrets: false,
+            skips_compiling: false,
+            regex_classes_in_rule: 0,
+            regex_classes: 0,
             regex_bytes_in_rule: 0,
             regex_bytes: 0,
             trial_bytes: 0,
@@ -76,6 +89,12 @@ impl ReadState {
         ReadState { allows_hidden_secrets: true, ..ReadState::of_stored_rule() }
     }
 
+    /// Creates the state for finding out cheaply whether a rule is stored. Its expressions are not
+    /// validated, so the rule must be read again before it is used.
+    pub(crate) fn of_comparison() -> ReadState {
+        ReadState { skips_compiling: true, ..ReadState::of_stored_rule() }
+    }
+
     fn of_stored_rule() -> ReadState {
         ReadState { is_in_store: true, ..ReadState::of_accepted_file() }
     }
@@ -101,7 +120,7 @@ impl ReadState {
 
         // Charge compiled expressions to the budget too, but at an eighth, because compiling takes
         // less time per byte than reading a rule.
-        self.trial_bytes += state.regex_bytes / 8;
+        self.trial_bytes += state.regex_bytes / 8 + state.regex_classes * TRIAL_BYTES_PER_CLASS;
         Some(read)
     }
 
@@ -123,9 +142,10 @@ impl ReadState {
         self.trial_bytes = TRIAL_BYTES_MAX;
     }
 
-    /// Resets the per-rule budget for the next rule.
+    /// Resets the per-rule budgets for the next rule.
     pub(crate) fn begin_rule(&mut self) {
         self.regex_bytes_in_rule = 0;
+        self.regex_classes_in_rule = 0;
     }
 
     /// Whether the rule is new, so that conditions which can never match are refused.
@@ -143,6 +163,36 @@ impl ReadState {
     /// it.
     pub(crate) fn is_exceeded(&self) -> bool {
         self.regex_bytes_in_rule > self.rule_limit() || self.regex_bytes > REGEX_LEDGER_BYTES
+    }
+
+    /// Whether expressions are accepted without being compiled.
+    pub(crate) fn skips_compiling(&self) -> bool {
+        self.skips_compiling || self.is_exceeded()
+    }
+
+    /// The names of the groups that all of these alternatives capture.
+    pub(crate) fn capture_names(&self, alternatives: &[Alternative]) -> Vec<String> {
+        let names = if self.skips_compiling() { captures::written_names } else { captures::names };
+        captures::common_names(alternatives, names)
+    }
+
+    /// Counts the Unicode classes of a new expression against the limits of the rule and of all
+    /// rules. An expression that is refused is not counted, and must not be compiled.
+    pub(crate) fn take_classes(&mut self, classes: usize) -> Result<(), InvalidValue> {
+        let (whose, limit) = if self.regex_classes_in_rule + classes > REGEX_RULE_CLASSES {
+            ("this rule", REGEX_RULE_CLASSES)
+        } else if self.regex_classes + classes > REGEX_LEDGER_CLASSES {
+            ("all rules", REGEX_LEDGER_CLASSES)
+        } else {
+            self.regex_classes_in_rule += classes;
+            self.regex_classes += classes;
+            return Ok(());
+        };
+
+        let detail =
+            format!("the regular expressions of {whose} contain more than {limit} Unicode classes");
+        let hint = "use ASCII classes, such as [A-Za-z] instead of \\p{L}";
+        Err(InvalidValue::new(detail).code(ProblemCode::TooLarge).hint(hint))
     }
 
     /// Counts a compiled expression against the memory limits of the rule and of all rules.

@@ -2,6 +2,7 @@
 
 pub(crate) mod any_rule;
 mod empty_lists;
+mod expression_limits;
 mod field_tables;
 pub(crate) mod manual_examples;
 mod rule_defaults;

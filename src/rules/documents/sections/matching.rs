@@ -49,7 +49,7 @@ pub(super) fn read(
             let alternative = conditions::alternative(&mut section, state, findings);
             matching.alternatives.push(alternative);
         }
-        matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives);
+        matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives, state);
     }
 
     // Summarise the match for the validation of filters.
@@ -77,8 +77,8 @@ fn port_name(text: &str) -> Result<String, InvalidValue> {
 
 /// The names of the capture groups that every matching request has, whichever host and alternative
 /// it matches.
-fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> {
-    let mut names = captures::common_names(alternatives);
+fn captures(hosts: &[HostPattern], alternatives: &[Alternative], state: &ReadState) -> Vec<String> {
+    let mut names = state.capture_names(alternatives);
     if !hosts.is_empty() && hosts.iter().all(|host| matches!(host, HostPattern::Suffix(_))) {
         names.push(captures::SUBDOMAIN.to_owned());
     }

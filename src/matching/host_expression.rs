@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use regex_automata::Anchored;
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
-use regex_automata::nfa::thompson::{self, WhichCaptures};
-use regex_automata::util::{start, syntax};
-use tradewind_model::limits::REGEX_NFA_BYTES;
+use regex_automata::util::start;
 use tradewind_model::rule::HostPattern;
+
+use crate::expression;
 
 /// Whether the expression fully matches any host that one of the patterns covers.
 pub fn matches_any(expression: &str, patterns: &[HostPattern]) -> bool {
@@ -31,21 +31,11 @@ struct Automaton {
 
 impl Automaton {
     fn new(expression: &str) -> Option<Automaton> {
-        let nfa = thompson::Config::new()
-            .which_captures(WhichCaptures::None)
-            .nfa_size_limit(Some(REGEX_NFA_BYTES));
+        let nfa = expression::automaton(expression)?;
         // Fail when the cache is full. Clearing it would invalidate the state ids that `Automaton`
         // keeps.
         let config = DFA::config().minimum_cache_clear_count(Some(0)).unicode_word_boundary(true);
-
-        let build = |syntax| {
-            let mut builder = DFA::builder();
-            builder.syntax(syntax).thompson(nfa.clone()).configure(config.clone());
-            builder.build(&format!("^(?:{expression})$")).ok()
-        };
-        // Hosts are ASCII, and ASCII-only character classes produce much smaller automata.
-        let ascii = syntax::Config::new().unicode(false).utf8(false);
-        let dfa = build(ascii).or_else(|| build(syntax::Config::new()))?;
+        let dfa = DFA::builder().configure(config).build_from_nfa(nfa).ok()?;
 
         let mut cache = dfa.create_cache();
         let anchored = start::Config::new().anchored(Anchored::Yes);
