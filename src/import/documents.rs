@@ -8,7 +8,9 @@ use tradewind_rules::documents::text::parse_text;
 use tradewind_rules::syntax::problems::{ProblemCode, Problems};
 use tradewind_rules::syntax::tree::Tree;
 
+use super::budget::Budget;
 use super::choices::Choices;
+use super::compose::loader::Loader;
 use super::compose::merge::with_tags_in_keys;
 use super::compose::{projects, services};
 use super::docker::containers::Container;
@@ -21,6 +23,9 @@ use super::missing::Note;
 use super::syntax::fields::UnreadFields;
 use super::template;
 use super::translation::Translation;
+
+/// The maximum bytes of all values that the Go templates of one file compute.
+const MAX_TEMPLATE_BYTES: usize = 16 << 20;
 
 /// The contents of all files that have been read so far.
 #[derive(Debug, Default)]
@@ -196,8 +201,9 @@ impl Documents {
         let Documents { mut traefik, mut cluster, compose_files, mut translation } = self;
         cluster.has_traefik = !traefik.static_files.is_empty() || !traefik.installations.is_empty();
 
-        let projects = projects::resolve(compose_files, host, &mut translation)?;
-        let (containers, instances) = services::read(&projects, host)?;
+        let loader = Loader::new(host);
+        let projects = projects::resolve(compose_files, &loader, &mut translation)?;
+        let (containers, instances) = services::read(&projects, &loader)?;
         traefik.containers.extend(containers);
         traefik.instances.extend(instances);
 
@@ -256,6 +262,7 @@ fn looks_dynamic(text: &str) -> bool {
 
 /// Evaluates the Go templates in a dynamic file of Traefik.
 fn render_templates(text: &str, variables: Variables<'_>) -> Result<String, Problems> {
+    let budget = Budget::new("templates", MAX_TEMPLATE_BYTES);
     let mut rendered = String::new();
     for (index, line) in text.split_inclusive('\n').enumerate() {
         // Leave comments and `defaultRule` as they are. `defaultRule` is a static setting that is
@@ -265,7 +272,7 @@ fn render_templates(text: &str, variables: Variables<'_>) -> Result<String, Prob
             continue;
         }
 
-        let line = template::render(line, &Value::Null, variables).map_err(|why| {
+        let line = template::render(line, &Value::Null, variables, &budget).map_err(|why| {
             let detail = format!("failed to render the Go template on line {}: {why}", index + 1);
             let hint = "export the environment variables that Traefik uses, or replace the template \
                  with its output";

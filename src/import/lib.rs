@@ -23,6 +23,7 @@ pub(crate) mod traefik;
 
 mod alternative;
 mod auth_services;
+mod budget;
 mod client_check;
 mod closed;
 mod compose;

@@ -6,12 +6,19 @@
 
 use serde_json::{Value, json};
 
+use super::budget::Budget;
 use super::host::Variables;
 
 const MAX_DEPTH: usize = 16;
 
-/// Replaces each `{{ … }}`. `data` holds the fields, such as `.Name`.
-pub(super) fn render(text: &str, data: &Value, variables: Variables<'_>) -> Result<String, String> {
+/// Replaces each `{{ … }}`. `data` holds the fields, such as `.Name`. Every intermediate
+/// value counts against the `budget`.
+pub(super) fn render(
+    text: &str,
+    data: &Value,
+    variables: Variables<'_>,
+    budget: &Budget,
+) -> Result<String, String> {
     let mut rendered = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
@@ -19,7 +26,8 @@ pub(super) fn render(text: &str, data: &Value, variables: Variables<'_>) -> Resu
         rendered.push_str(if action.starts_with("- ") { before.trim_end() } else { before });
         rest = if action.ends_with(" -") { next.trim_start() } else { next };
 
-        let mut reader = TemplateEvaluator { rest: action.trim_matches('-'), data, variables };
+        let mut reader =
+            TemplateEvaluator { rest: action.trim_matches('-'), data, variables, budget };
         match reader.pipeline(0)? {
             Value::String(value) if reader.rest.is_empty() => rendered.push_str(&value),
             _ => return Err(format!("{{{{{action}}}}} does not evaluate to a string")),
@@ -33,6 +41,7 @@ struct TemplateEvaluator<'a> {
     rest: &'a str,
     data: &'a Value,
     variables: Variables<'a>,
+    budget: &'a Budget,
 }
 
 impl<'a> TemplateEvaluator<'a> {
@@ -62,7 +71,21 @@ impl<'a> TemplateEvaluator<'a> {
         }
         arguments.extend(piped);
 
-        self.call(function, &arguments)
+        // Check the functions that can multiply their input before calling them.
+        let added = match (function, &arguments[..]) {
+            ("replace", [Value::String(old), Value::String(new), Value::String(text)]) => {
+                text.matches(old.as_str()).count().saturating_mul(new.len())
+            }
+            ("splitList", [Value::String(separator), Value::String(text)]) => {
+                text.matches(separator.as_str()).count() * size_of::<Value>()
+            }
+            _ => 0,
+        };
+        self.budget.check(added)?;
+
+        let value = self.call(function, &arguments)?;
+        self.budget.take_value(&value)?;
+        Ok(value)
     }
 
     fn operand(&mut self, depth: usize) -> Result<Value, String> {
@@ -86,7 +109,9 @@ impl<'a> TemplateEvaluator<'a> {
         let word = self.word();
         let field =
             if word.starts_with('.') { self.data.pointer(&word.replace('.', "/")) } else { None };
-        field.cloned().ok_or_else(|| format!("{word} is not supported"))
+        let field = field.ok_or_else(|| format!("{word} is not supported"))?;
+        self.budget.take_value(field)?;
+        Ok(field.clone())
     }
 
     fn call(&self, function: &str, arguments: &[Value]) -> Result<Value, String> {
@@ -149,7 +174,9 @@ mod tests {
     #[test]
     fn renders_supported_go_templates_and_rejects_others() {
         let data = json!({ "Name": "wiki_home", "Labels": { "a.b": "docs" } });
-        let render = |text| render(text, &data, &|name| (name == "D").then(|| "x".to_owned()));
+        let budget = Budget::new("templates", 1 << 20);
+        let variables = |name: &str| (name == "D").then(|| "x".to_owned());
+        let render = |text| render(text, &data, &variables, &budget);
 
         for (text, expected) in [
             ("{{ normalize .Name }}.{{env `D`}}", "wiki-home.x"),

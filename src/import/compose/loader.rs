@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use serde_json::{Value, json};
 use tradewind_rules::documents::text::parse_text;
@@ -10,6 +11,7 @@ use tradewind_rules::syntax::problems::{ProblemCode, Problems};
 
 use super::merge::{merge, with_tags_in_keys};
 use super::variables::{interpolate_all, read_env};
+use crate::budget::Budget;
 use crate::host::{ConfigHost, Variables};
 use crate::unset;
 
@@ -17,6 +19,9 @@ use crate::unset;
 const MAX_DEPTH: usize = 16;
 /// The maximum number of `include` entries to follow, because repeated includes can multiply.
 const MAX_INCLUDES: usize = 20_000;
+/// The maximum bytes that all projects gain from variables, from the files that they refer to, and
+/// from copies of services. Each use counts.
+const MAX_EXPANDED_BYTES: usize = 64 << 20;
 /// The key under which a resolved service keeps the name of the file that defines it.
 pub(super) const DEFINED_IN: &str = "x-defined-in";
 
@@ -27,10 +32,14 @@ pub(crate) struct File {
 }
 
 /// Reads the files that a project refers to.
-pub(super) struct Loader<'a> {
+pub(crate) struct Loader<'a> {
     pub(super) host: &'a dyn ConfigHost,
+    budget: Budget,
     includes: Cell<usize>,
 }
+
+/// The prepared files that `extends` has named, so that each is parsed once for all its services.
+type BaseFiles = BTreeMap<PathBuf, Rc<File>>;
 
 /// The context in which the files of one project, or of one `include` entry, are resolved.
 #[derive(Clone, Copy)]
@@ -42,15 +51,17 @@ pub(super) struct LoadContext<'a> {
 }
 
 impl<'a> Loader<'a> {
-    pub(super) fn new(host: &'a dyn ConfigHost) -> Loader<'a> {
-        Loader { host, includes: Cell::new(0) }
+    pub(crate) fn new(host: &'a dyn ConfigHost) -> Loader<'a> {
+        let budget = Budget::new("variables, includes and extends", MAX_EXPANDED_BYTES);
+        Loader { host, budget, includes: Cell::new(0) }
     }
 
     /// Merges files into one document, in which nothing refers to another Compose file.
     pub(super) fn load(&self, files: Vec<File>, scope: LoadContext<'_>) -> Result<Value, Problems> {
         let mut project = json!({ "services": {} });
+        let mut bases = BaseFiles::new();
         for mut file in files {
-            prepare(&mut file, scope);
+            self.prepare(&mut file, scope)?;
             for include in list(&file.document["include"]) {
                 merge(&mut project, self.include(include, &file.path, scope)?);
             }
@@ -58,7 +69,7 @@ impl<'a> Loader<'a> {
             let mut services = json!({});
             for name in file.document["services"].as_object().into_iter().flat_map(|all| all.keys())
             {
-                services[name] = self.service(&file, name, scope)?;
+                services[name] = self.service(&file, name, scope, &mut bases)?;
                 let is_new = project["services"][name].is_null();
                 if is_new && services[name].is_object() {
                     services[name][DEFINED_IN] = json!(file.path.display().to_string());
@@ -104,7 +115,7 @@ impl<'a> Loader<'a> {
             self.default_env(&directory, scope.variables, &mut env_entries)?;
         }
         for path in paths(&entry["env_file"]) {
-            read_env(&self.text(&path)?, scope.variables, &mut env_entries);
+            self.add_env(&path, &self.text(&path)?, scope.variables, &mut env_entries)?;
         }
         let variables =
             |name: &str| (scope.variables)(name).or_else(|| env_entries.get(name).cloned());
@@ -118,7 +129,13 @@ impl<'a> Loader<'a> {
 
     /// Returns a service merged with the service that it extends. `file` must have passed through
     /// `prepare`.
-    fn service(&self, file: &File, name: &str, scope: LoadContext<'_>) -> Result<Value, Problems> {
+    fn service(
+        &self,
+        file: &File,
+        name: &str,
+        scope: LoadContext<'_>,
+        bases: &mut BaseFiles,
+    ) -> Result<Value, Problems> {
         let service = file.document["services"].get(name);
         let service = service
             .ok_or_else(|| problem(&file.path, &format!("extends: service {name} not found")))?;
@@ -133,15 +150,21 @@ impl<'a> Loader<'a> {
 
         let scope = LoadContext { depth: scope.depth + 1, ..scope };
         let base = match extends["file"].as_str() {
-            None => self.service(file, base_name, scope)?,
+            None => self.service(file, base_name, scope, bases)?,
             Some(path) => {
-                let mut other = self.file(&scope.directory.join(path))?;
-                let directory = directory_of(&other.path);
+                let path = scope.directory.join(path);
+                let directory = directory_of(&path);
                 let scope = LoadContext { directory: &directory, ..scope };
-                prepare(&mut other, scope);
-                self.service(&other, base_name, scope)?
+                if !bases.contains_key(&path) {
+                    let mut other = self.file(&path)?;
+                    self.prepare(&mut other, scope)?;
+                    bases.insert(path.clone(), Rc::new(other));
+                }
+                let other = Rc::clone(&bases[&path]);
+                self.service(&other, base_name, scope, bases)?
             }
         };
+        self.budget.take_value(&base).map_err(|why| problem(&file.path, &why))?;
 
         let mut merged = Value::Null;
         merge(&mut merged, base);
@@ -156,13 +179,40 @@ impl<'a> Loader<'a> {
         outer: Variables<'_>,
         entries: &mut BTreeMap<String, String>,
     ) -> Result<(), Problems> {
-        let text = self.optional_text(&directory.join(".env"))?;
-        read_env(&text.unwrap_or_default(), outer, entries);
-        Ok(())
+        let path = directory.join(".env");
+        self.add_env(&path, &self.optional_text(&path)?.unwrap_or_default(), outer, entries)
+    }
+
+    /// Adds the variables of the env file at `path`, whose content is `text`.
+    pub(super) fn add_env(
+        &self,
+        path: &Path,
+        text: &str,
+        outer: Variables<'_>,
+        entries: &mut BTreeMap<String, String>,
+    ) -> Result<(), Problems> {
+        read_env(text, outer, &self.budget, entries).map_err(|why| problem(path, &why))
+    }
+
+    /// Interpolates a value of the file at `path`.
+    pub(super) fn interpolate(
+        &self,
+        path: &Path,
+        value: &mut Value,
+        variables: Variables<'_>,
+    ) -> Result<(), Problems> {
+        interpolate_all(value, variables, &self.budget).map_err(|why| problem(path, &why))
+    }
+
+    /// Counts bytes that the file at `path` adds to the projects.
+    pub(super) fn take_bytes(&self, path: &Path, bytes: usize) -> Result<(), Problems> {
+        self.budget.take(bytes).map_err(|why| problem(path, &why))
     }
 
     pub(super) fn file(&self, path: &Path) -> Result<File, Problems> {
-        let trees = parse_text(&with_tags_in_keys(&self.text(path)?));
+        let text = self.text(path)?;
+        self.take_bytes(path, text.len())?;
+        let trees = parse_text(&with_tags_in_keys(&text));
         let mut trees = trees.map_err(|problems| problem(path, &problems.to_string()))?.into_iter();
 
         let mut document = trees.next().map(Value::from).unwrap_or_default();
@@ -170,6 +220,8 @@ impl<'a> Loader<'a> {
             merge(&mut document, Value::from(tree));
         }
 
+        // Count the document too, because aliases can make it far larger than its text.
+        self.budget.take_value(&document).map_err(|why| problem(path, &why))?;
         Ok(File { path: path.to_owned(), document })
     }
 
@@ -183,20 +235,21 @@ impl<'a> Loader<'a> {
             .read(path)
             .map_err(|error| problem(path, &format!("failed to read the file: {error}")))
     }
-}
 
-/// Interpolates a file, and resolves its relative paths before it is merged with other files.
-fn prepare(file: &mut File, scope: LoadContext<'_>) {
-    interpolate_all(&mut file.document, scope.variables);
+    /// Interpolates a file, and resolves its relative paths before it is merged with other files.
+    fn prepare(&self, file: &mut File, scope: LoadContext<'_>) -> Result<(), Problems> {
+        self.interpolate(&file.path, &mut file.document, scope.variables)?;
 
-    for config in values_mut(&mut file.document, "configs") {
-        if let Some(path) = config.get_mut("file") {
-            resolve_path(path, scope.directory);
+        for config in values_mut(&mut file.document, "configs") {
+            if let Some(path) = config.get_mut("file") {
+                resolve_path(path, scope.directory);
+            }
         }
-    }
 
-    for service in values_mut(&mut file.document, "services") {
-        resolve_service_paths(service, scope.directory);
+        for service in values_mut(&mut file.document, "services") {
+            resolve_service_paths(service, scope.directory);
+        }
+        Ok(())
     }
 }
 

@@ -74,7 +74,11 @@ fn merge_pairs(base: &mut Value, over: &Value) {
         }
     }
 
-    *base = Value::Array([as_list(base), as_list(over)].concat());
+    // Append in place, because thousands of includes may add to the same list.
+    match base {
+        Value::Array(items) => items.extend(as_list(over)),
+        _ => *base = Value::Array([as_list(base), as_list(over)].concat()),
+    }
 }
 
 fn as_list(pairs: &Value) -> Vec<Value> {

@@ -3,7 +3,7 @@
 pub(super) mod projects;
 pub(super) mod services;
 
+pub(super) mod loader;
 pub(super) mod merge;
 
-mod loader;
 mod variables;

@@ -8,7 +8,7 @@ use tradewind_rules::syntax::problems::Problems;
 
 pub(crate) use super::loader::File;
 use super::loader::{LoadContext, Loader, directory_of};
-use crate::host::{ConfigHost, is_blank};
+use crate::host::is_blank;
 use crate::missing::Note;
 use crate::translation::Translation;
 use crate::unset;
@@ -37,7 +37,7 @@ pub(crate) struct Project {
 /// Groups the files that the user has named into projects, and resolves each project.
 pub(crate) fn resolve(
     mut files: Vec<File>,
-    host: &dyn ConfigHost,
+    loader: &Loader<'_>,
     all: &mut Translation,
 ) -> Result<Vec<Project>, Problems> {
     // Put default files first, because later files override earlier ones. A directory listing has
@@ -49,7 +49,7 @@ pub(crate) fn resolve(
     let mut by_service: BTreeMap<String, usize> = BTreeMap::new();
     for file in files {
         // Look for a project in the file's directory, unless it has a different `name`.
-        let directory = host.absolute(&directory_of(&file.path));
+        let directory = loader.host.absolute(&directory_of(&file.path));
         let beside = by_directory.get(&directory).copied().filter(|index| {
             let names = (groups[*index][0].document.get("name"), file.document.get("name"));
             !matches!(names, (Some(one), Some(other)) if one != other)
@@ -83,8 +83,7 @@ pub(crate) fn resolve(
         groups[index].push(file);
     }
 
-    let loader = Loader::new(host);
-    groups.into_iter().map(|files| resolve_project(files, &loader, all)).collect()
+    groups.into_iter().map(|files| resolve_project(files, loader, all)).collect()
 }
 
 fn resolve_project(
@@ -113,7 +112,7 @@ fn resolve_project(
     // Take the project's name from `COMPOSE_PROJECT_NAME`, else the files, else the directory.
     let written = files.iter().rev().find_map(|file| file.document.get("name"));
     let mut written = written.cloned().unwrap_or_default();
-    super::variables::interpolate_all(&mut written, &variables);
+    loader.interpolate(&files[0].path, &mut written, &variables)?;
     let folder = loader.host.absolute(&directory);
     let folder = folder.file_name().unwrap_or_default().to_string_lossy();
     let name = variables("COMPOSE_PROJECT_NAME");

@@ -8,10 +8,8 @@ use tradewind_rules::syntax::problems::Problems;
 
 use super::loader::{DEFINED_IN, Loader, list};
 use super::projects::Project;
-use super::variables::read_env;
 use crate::docker::containers::{Container, PROJECT_LABEL, SERVICE_LABEL, labels_of};
 use crate::docker::instance::{Instance, is_traefik, words};
-use crate::host::ConfigHost;
 use crate::missing::Note;
 use crate::syntax::fields::text_of;
 use crate::unset;
@@ -22,7 +20,7 @@ const MAX_NETWORK_HOPS: usize = 8;
 /// Returns the containers of all projects, and the Traefik instances among them.
 pub(crate) fn read(
     projects: &[Project],
-    host: &dyn ConfigHost,
+    loader: &Loader<'_>,
 ) -> Result<(Vec<Container>, Vec<Instance>), Problems> {
     // Count the projects that define each service, because a shared name is not a unique address.
     let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
@@ -31,16 +29,15 @@ pub(crate) fn read(
     }
 
     // Describe each service as the container that Compose would start for it.
-    let loader = Loader::new(host);
     let mut containers = Vec::new();
     let mut instances = Vec::new();
     for project in projects {
         for (name, service) in services(project) {
             let file = service[DEFINED_IN].as_str().unwrap_or_default();
             let source = format!("service {name} of {file}");
-            instances.extend(instance(project, service, &source, host));
+            instances.extend(instance(project, service, &source, loader)?);
 
-            let mut labels = labels(service, &loader)?;
+            let mut labels = labels(service, loader)?;
             labels.insert(SERVICE_LABEL.to_owned(), name.clone());
             if !project.name.is_empty() {
                 labels.insert(PROJECT_LABEL.to_owned(), project.name.clone());
@@ -71,7 +68,8 @@ fn labels(service: &Value, loader: &Loader<'_>) -> Result<BTreeMap<String, Strin
     let mut labels = BTreeMap::new();
     for path in list(&service["label_file"]).iter().filter_map(Value::as_str) {
         // Compose does not use the project's variables in these files.
-        read_env(&loader.text(Path::new(path))?, &|_| None, &mut labels);
+        let path = Path::new(path);
+        loader.add_env(path, &loader.text(path)?, &|_| None, &mut labels)?;
     }
 
     labels.extend(labels_of(&service["deploy"]["labels"]));
@@ -145,34 +143,38 @@ fn instance(
     project: &Project,
     service: &Value,
     source: &str,
-    host: &dyn ConfigHost,
-) -> Option<Instance> {
+    loader: &Loader<'_>,
+) -> Result<Option<Instance>, Problems> {
     let command = |key: &str| match &service[key] {
         Value::String(line) => words(line),
         other => list(other).iter().filter_map(text_of).collect(),
     };
     let arguments = [command("entrypoint"), command("command")].concat();
     if !is_traefik(service["image"].as_str().unwrap_or_default(), &arguments) {
-        return None;
+        return Ok(None);
     }
 
     let mut instance = Instance { source: source.to_owned(), arguments, ..Instance::default() };
 
     // Collect the variables. Those in `environment` override those in `env_file`.
     let variables =
-        |name: &str| host.variable(name).or_else(|| project.variables.get(name).cloned());
+        |name: &str| loader.host.variable(name).or_else(|| project.variables.get(name).cloned());
     for entry in list(&service["env_file"]) {
         let path = entry.as_str().or(entry["path"].as_str()).unwrap_or_default();
-        match host.read(Path::new(path)) {
-            Ok(Some(text)) => read_env(&text, &variables, &mut instance.environment),
+        match loader.host.read(Path::new(path)) {
+            Ok(Some(text)) => {
+                loader.add_env(Path::new(path), &text, &variables, &mut instance.environment)?
+            }
             Ok(None) if entry["required"] == false => {}
             _ => instance.unread_env_files.push(unset::removed(path)),
         }
     }
 
+    let file = Path::new(service[DEFINED_IN].as_str().unwrap_or_default());
     for (name, value) in labels_of(&service["environment"]) {
         // A name without a value takes its value from the host or from the project's `.env` file.
         let value = if value.is_empty() { variables(&name) } else { Some(value) };
+        loader.take_bytes(file, value.as_ref().map_or(0, String::len))?;
         instance.environment.extend(value.map(|value| (name, value)));
     }
 
@@ -190,7 +192,7 @@ fn instance(
         instance.mounts.insert(target, source.map(PathBuf::from));
     }
 
-    Some(instance)
+    Ok(Some(instance))
 }
 
 #[cfg(test)]

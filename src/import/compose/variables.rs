@@ -1,9 +1,13 @@
 //! Compose's interpolation of variables, and its `.env` files.
+//!
+//! Invariant: every value that is looked up counts against a budget, because entries that double
+//! each other reach gigabytes in thirty lines.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use crate::budget::Budget;
 use crate::host::Variables;
 use crate::unset;
 
@@ -12,58 +16,80 @@ use crate::unset;
 const MAX_DEPTH: usize = 32;
 
 /// Interpolates all values of a document. Compose leaves keys as they are.
-pub(super) fn interpolate_all(document: &mut Value, variables: Variables<'_>) {
+pub(super) fn interpolate_all(
+    document: &mut Value,
+    variables: Variables<'_>,
+    budget: &Budget,
+) -> Result<(), String> {
     match document {
-        Value::String(text) => *text = interpolate(text, variables, 0),
+        Value::String(text) => *text = interpolate(text, variables, budget, 0)?,
         Value::Array(items) => {
             for item in items {
-                interpolate_all(item, variables);
+                interpolate_all(item, variables, budget)?;
             }
         }
         Value::Object(map) => {
             for value in map.values_mut() {
-                interpolate_all(value, variables);
+                interpolate_all(value, variables, budget)?;
             }
         }
         _ => {}
     }
+    Ok(())
 }
 
 /// Replaces `$$`, `$NAME`, and `${NAME}` with the operators `-`, `+` and `?`.
-fn interpolate(text: &str, variables: Variables<'_>, depth: usize) -> String {
+fn interpolate(
+    text: &str,
+    variables: Variables<'_>,
+    budget: &Budget,
+    depth: usize,
+) -> Result<String, String> {
     let mut filled = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         filled.push_str(before);
 
         let (expression, next) = braced(after).unwrap_or_else(|| split_name(after));
+        if next.len() == after.len() && after.starts_with('{') {
+            // Count the search for a missing brace, which each further `${` repeats.
+            budget.take(after.len())?;
+        }
+
         if expression.is_empty() {
             filled.push('$');
             rest = after.trim_prefix('$');
         } else {
-            filled.push_str(&evaluate(expression, variables, depth));
+            filled.push_str(&evaluate(expression, variables, budget, depth)?);
             rest = next;
         }
     }
 
-    filled + rest
+    Ok(filled + rest)
 }
 
-fn evaluate(expression: &str, variables: Variables<'_>, depth: usize) -> String {
+fn evaluate(
+    expression: &str,
+    variables: Variables<'_>,
+    budget: &Budget,
+    depth: usize,
+) -> Result<String, String> {
     let (name, operator) = split_name(expression);
+    let value = variables(name);
+    budget.take(value.as_ref().map_or(0, String::len))?;
     let (operator, value) = match operator.strip_prefix(':') {
-        Some(operator) => (operator, variables(name).filter(|value| !value.is_empty())),
-        None => (operator, variables(name)),
+        Some(operator) => (operator, value.filter(|value| !value.is_empty())),
+        None => (operator, value),
     };
 
-    let argument = || interpolate(&operator[1..], variables, depth + 1);
-    match (operator.chars().next(), value) {
+    let argument = || interpolate(&operator[1..], variables, budget, depth + 1);
+    Ok(match (operator.chars().next(), value) {
         _ if name.is_empty() || depth > MAX_DEPTH => unset::mark(&unset::removed(expression)),
         (None | Some('-' | '?'), Some(value)) => value,
-        (Some('-'), None) | (Some('+'), Some(_)) => argument(),
+        (Some('-'), None) | (Some('+'), Some(_)) => argument()?,
         (Some('+'), None) => String::new(),
         _ => unset::mark(name),
-    }
+    })
 }
 
 /// Splits `{inner}rest` into `inner` and `rest`. Braces may be nested.
@@ -93,7 +119,14 @@ fn split_name(text: &str) -> (&str, &str) {
 }
 
 /// Adds the entries of an `.env` file. A value can use the `outer` variables and earlier entries.
-pub(super) fn read_env(text: &str, outer: Variables<'_>, entries: &mut BTreeMap<String, String>) {
+pub(super) fn read_env(
+    text: &str,
+    outer: Variables<'_>,
+    budget: &Budget,
+    entries: &mut BTreeMap<String, String>,
+) -> Result<(), String> {
+    budget.take(text.len())?;
+
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let (line, mut next) = rest.split_once('\n').unwrap_or((rest, ""));
@@ -110,12 +143,14 @@ pub(super) fn read_env(text: &str, outer: Variables<'_>, entries: &mut BTreeMap<
                 None => line[at + 1..].split(" #").next().unwrap_or_default().trim().to_owned(),
             };
 
-            let value = interpolate(&value, &variables, 0);
+            let value = interpolate(&value, &variables, budget, 0)?;
             entries.insert(name.to_owned(), value);
         }
 
         rest = next.trim_start();
     }
+
+    Ok(())
 }
 
 /// Parses the quoted value at the start of `text`, and returns it with the remaining text. Literal
@@ -148,6 +183,9 @@ fn quoted(text: &str) -> Option<(String, &str)> {
 
 #[cfg(test)]
 mod tests {
+    use rand::RngExt;
+    use rand::seq::IndexedRandom;
+
     use super::*;
 
     fn variables(name: &str) -> Option<String> {
@@ -156,6 +194,46 @@ mod tests {
             "EMPTY" => Some(String::new()),
             _ => None,
         }
+    }
+
+    fn budget() -> Budget {
+        Budget::new("variables", 1 << 20)
+    }
+
+    #[test]
+    fn random_env_files_stay_within_budget() {
+        const PARTS: [&str; 7] = ["$A", "$A$A", "${B}", "${B:-$A}", "${A:+$B$B}", "${C-x}", "text"];
+        let mut rng = tradewind_test_support::seeded();
+        let mut refused = 0;
+
+        for _ in 0..50 {
+            let mut text = String::new();
+            for _ in 0..rng.random_range(1..80) {
+                let name = ["A=", "B="].choose(&mut rng).unwrap();
+                text.extend([name, PARTS.choose(&mut rng).unwrap(), "$A$B\n"]);
+            }
+            let mut entries = BTreeMap::new();
+
+            let read = read_env(&text, &variables, &budget(), &mut entries);
+
+            refused += usize::from(read.is_err());
+            let bytes: usize = entries.values().map(String::len).sum();
+            assert!(bytes <= (1 << 20) + text.len(), "{text}");
+        }
+        assert!((1..50).contains(&refused), "{refused}");
+    }
+
+    #[test]
+    fn deeply_nested_defaults_count_as_unset() {
+        let text = format!("{}x{}", "${NONE:-".repeat(1_000), "}".repeat(1_000));
+
+        assert!(unset::is_in(&interpolate(&text, &variables, &budget(), 0).unwrap()));
+    }
+
+    #[test]
+    fn repeated_unclosed_braces_use_up_budget() {
+        assert_eq!(interpolate("a${b", &variables, &budget(), 0).unwrap(), "a${b");
+        assert!(interpolate(&"${".repeat(2_000), &variables, &budget(), 0).is_err());
     }
 
     #[test]
@@ -169,7 +247,7 @@ mod tests {
             ("^a$$ $${b} $1 $(x) $", "^a$ ${b} $1 $(x) $"),
             ("${NONE}/${EMPTY:?needed}", "\0NONE\0/\0EMPTY\0"),
         ] {
-            assert_eq!(interpolate(text, &variables, 0), expected);
+            assert_eq!(interpolate(text, &variables, &budget(), 0).unwrap(), expected);
         }
     }
 
@@ -179,7 +257,7 @@ mod tests {
                     D=a#b #c\n\nE=\nF: a:$$1$$x\nG=\"one\ntwo\"\n";
         let mut entries = BTreeMap::new();
 
-        read_env(text, &variables, &mut entries);
+        read_env(text, &variables, &budget(), &mut entries).unwrap();
 
         let values: Vec<&String> = entries.values().collect();
         let host = "app.shop.example";

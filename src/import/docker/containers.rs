@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::provider::DockerProvider;
+use crate::budget::Budget;
 use crate::missing::Note;
 use crate::syntax::fields::{UnreadFields, boolean, text_of};
 use crate::traefik::{Configuration, tcp};
@@ -14,6 +15,8 @@ use crate::{syntax::labels, template, unset};
 pub(crate) const SERVICE_LABEL: &str = "com.docker.compose.service";
 pub(crate) const PROJECT_LABEL: &str = "com.docker.compose.project";
 const PREFIX: &str = "traefik.";
+/// The maximum bytes of all values that `defaultRule` computes for one container.
+const MAX_DEFAULT_RULE_BYTES: usize = 1 << 20;
 /// Labels that are not reported as unknown, because they only choose how a container is reached.
 /// Some exist only in Traefik 1.
 const HARMLESS_LABELS: [&str; 9] = [
@@ -342,7 +345,8 @@ fn default_rule(container: &Container, provider: &DockerProvider) -> Result<Stri
     let name = container.service_name();
     let Some(rule) = &provider.default_rule else { return Ok(format!("Host(`{name}`)")) };
     let data = json!({ "Name": name, "ContainerName": container.name, "Labels": container.labels });
-    template::render(rule, &data, &|name| provider.environment.get(name).cloned())
+    let budget = Budget::new("templates", MAX_DEFAULT_RULE_BYTES);
+    template::render(rule, &data, &|name| provider.environment.get(name).cloned(), &budget)
 }
 
 /// Writes the container's address into `loadBalancer.servers`, as in a dynamic file.

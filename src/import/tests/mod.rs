@@ -3,6 +3,7 @@
 mod client_certificates;
 mod compose;
 mod conformance;
+mod expansion;
 mod files;
 mod gateway;
 mod ingress;

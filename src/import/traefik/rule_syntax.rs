@@ -1,8 +1,8 @@
 //! Parses the `rule` of a router, such as ``Host(`a`) && !Path(`/b`)``, into a list of
 //! conjunctions.
 //!
-//! This module does not interpret matchers. Invariant: the nesting depth and the number of
-//! conjunctions are bounded.
+//! This module does not interpret matchers. Invariant: the nesting depth, and the number and size
+//! of the conjunctions are bounded.
 
 use std::iter::Peekable;
 use std::str::CharIndices;
@@ -13,6 +13,14 @@ pub(super) struct Matcher {
     pub(super) name: String,
     pub(super) arguments: Vec<String>,
     pub(super) is_negated: bool,
+}
+
+impl Matcher {
+    /// The approximate memory of the matcher, in bytes.
+    fn size(&self) -> usize {
+        let arguments = self.arguments.iter().map(|text| size_of::<String>() + text.len());
+        size_of::<Matcher>() + self.name.len() + arguments.sum::<usize>()
+    }
 }
 
 /// Parses an expression into disjunctive normal form: an OR of ANDs of matchers.
@@ -164,15 +172,31 @@ fn normal_form(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher
     };
 
     let mut found: Vec<Vec<Matcher>> = if is_all { vec![Vec::new()] } else { Vec::new() };
+    let mut bytes = 0;
     for part in parts {
         let part = normal_form(part, negated)?;
-        if is_all {
+
+        // Check the size before the parts are multiplied out.
+        let part_bytes: usize = part.iter().flatten().map(Matcher::size).sum();
+        bytes =
+            if is_all { bytes * part.len() + part_bytes * found.len() } else { bytes + part_bytes };
+        if bytes > MAX_EXPANDED_BYTES {
+            let limit = MAX_EXPANDED_BYTES >> 20;
+            return Err(format!("the expression expands to more than {limit} MiB"));
+        }
+
+        if !is_all {
+            found.extend(part);
+        } else if let [only] = &part[..] {
+            // Extend in place, because copying would take quadratic time for a long chain of `&&`.
+            for one in &mut found {
+                one.extend_from_slice(only);
+            }
+        } else {
             let joined = found
                 .iter()
                 .flat_map(|one| part.iter().map(|other| [one.as_slice(), other].concat()));
             found = joined.take(MAX_CONJUNCTIONS + 1).collect();
-        } else {
-            found.extend(part);
         }
 
         if found.len() > MAX_CONJUNCTIONS {
@@ -189,6 +213,8 @@ fn normal_form(expression: &Expression, negated: bool) -> Result<Vec<Vec<Matcher
 const MAX_DEPTH: usize = 64;
 /// The maximum number of conjunctions of a router, because a rule has at most 1,024 alternatives.
 const MAX_CONJUNCTIONS: usize = 1_024;
+/// The maximum memory of all conjunctions. A rule holds at most 1 MiB.
+const MAX_EXPANDED_BYTES: usize = 16 << 20;
 
 #[cfg(test)]
 mod tests {
