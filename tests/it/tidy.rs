@@ -70,6 +70,31 @@ const GENERATED: [&str; 8] = [
 /// More files than this in one cycle of imports cannot be read one by one.
 const CYCLE: usize = 6;
 
+/// The code that may read a file or stream without a limit.
+const UNLIMITED_READS: [&str; 18] = [
+    // Data that a process has stored itself, which must open at any size.
+    "identity/authority.rs",
+    "identity/sealing.rs",
+    "node/auth_loading/stored_keys.rs",
+    "node/disk/",
+    "node/joined.rs",
+    "node/traffic/",
+    "orchestrator/on_call/state.rs",
+    "orchestrator/store/",
+    "platform/storage/",
+    // Data from the operating system or from another of our processes.
+    "node/lifecycle/hot_restart.rs",
+    "node/machine.rs",
+    "node/reports/thread_load.rs",
+    "platform/dns/system.rs",
+    "platform/os/",
+    "program/cli/author.rs",
+    // Benchmarks, examples and fuzzing.
+    "program/lab/",
+    "program/lib.rs",
+    "proxy/fuzzing/",
+];
+
 #[test]
 fn deterministic_code_does_no_io() {
     let mut wrong = Vec::new();
@@ -161,6 +186,25 @@ fn header_values_are_built_from_bytes() {
         .collect();
 
     assert!(wrong.is_empty(), "use `HeaderValue::from_bytes` in {}", wrong.join(", "));
+}
+
+#[test]
+fn input_files_are_read_with_limit() {
+    let banned = ["fs::read(", "read_to_string(", "read_to_end(", "wait_with_output("];
+    let has_banned_call = |text: &str| {
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        banned.iter().any(|call| code.contains(call))
+    };
+
+    let wrong: Vec<&str> = MODULES
+        .iter()
+        .filter(|(_, module)| has_banned_call(&module.text))
+        .map(|(_, module)| module.file.as_str())
+        .filter(|file| !file.contains("/tests/"))
+        .filter(|file| !UNLIMITED_READS.iter().any(|allowed| file.starts_with(allowed)))
+        .collect();
+
+    assert!(wrong.is_empty(), "read input with `text_file` in {}", wrong.join(", "));
 }
 
 /// `tests/all.sh` selects ignored tests by their names, because it cannot see the reasons.
