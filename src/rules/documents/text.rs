@@ -4,8 +4,10 @@
 //! expansions of a text are limited before it is validated.
 
 use serde_json::Value;
+use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::granit_parser::ErrorKind;
 use serde_saphyr::options::DuplicateKeyPolicy;
-use serde_saphyr::{Spanned, budget};
+use serde_saphyr::{Error as YamlError, ExternalMessageSource, Spanned, budget};
 use tradewind_model::limits::{DOCUMENT_ALIASED, DOCUMENT_DEPTH, DOCUMENT_NODES, RULE_TEXT_BYTES};
 use tradewind_model::text::file_text::copied;
 
@@ -45,7 +47,7 @@ pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
 
 /// Parses one YAML document in the dialect of kubectl, where `yes` and `no` are booleans and a
 /// duplicate key is an error.
-pub fn parse_kubectl_yaml(text: &str) -> Result<Value, serde_saphyr::Error> {
+pub fn parse_kubectl_yaml(text: &str) -> Result<Value, YamlError> {
     let options = serde_saphyr::options! {
         lowercase_radix_prefixes_only: true,
         with_snippet: false,
@@ -95,6 +97,10 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
             flow_nesting_limit: DOCUMENT_DEPTH,
             max_anchors: DOCUMENT_ALIASED,
             max_aliases: DOCUMENT_ALIASED,
+            max_merge_keys: DOCUMENT_ALIASED,
+            max_total_scalar_bytes: RULE_TEXT_BYTES,
+            // Many rules may share one anchor, because the size of the expansion is limited.
+            enforce_alias_anchor_ratio: false,
         },
         alias_limits: serde_saphyr::alias_limits! {
             max_total_replayed_events: DOCUMENT_ALIASED,
@@ -126,12 +132,17 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
     Ok(documents)
 }
 
-fn yaml_problems(text: &str, error: &serde_saphyr::Error) -> Problems {
+fn yaml_problems(text: &str, error: &YamlError) -> Problems {
     if let Some(cause) = copied(text) {
         return Problems::whole(ProblemCode::Syntax, cause);
     }
 
     let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
+    if let Some(limit) = exceeded_limit(error) {
+        let detail = format!("{limit}; the limit was reached at line {line}");
+        return Problems::whole(ProblemCode::TooLarge, detail);
+    }
+
     let shown = error.without_snippet().to_string();
     let suffix = format!(" at line {}, column {}", line, column);
     let problems = syntax("YAML", line, column, shown.trim_suffix(&suffix));
@@ -139,6 +150,36 @@ fn yaml_problems(text: &str, error: &serde_saphyr::Error) -> Problems {
     match unquoted_wildcard(text, (line, column)) {
         Some(word) => problems.hint(format!("quote the value: \"{word}\"")),
         None => problems,
+    }
+}
+
+/// Describes the limit at which the YAML parser stopped. Returns `None` for other errors.
+fn exceeded_limit(error: &YamlError) -> Option<String> {
+    let depth = || format!("a document must not be nested more than {DOCUMENT_DEPTH} levels deep");
+    let aliases = || format!("aliases must not expand to more than {DOCUMENT_ALIASED} values");
+
+    match error {
+        YamlError::AliasError { error, .. } => exceeded_limit(error),
+        YamlError::AliasReplayLimitExceeded { .. } => Some(aliases()),
+        YamlError::ExternalMessage { source, .. } => {
+            let ExternalMessageSource::Parser(error) = source.as_ref() else { return None };
+            matches!(error.kind(), ErrorKind::RecursionLimitExceeded).then(depth)
+        }
+        YamlError::Budget { breach, .. } => match breach {
+            BudgetBreach::Depth { .. } => Some(depth()),
+            BudgetBreach::Aliases { .. } | BudgetBreach::MergeKeys { .. } => Some(aliases()),
+            BudgetBreach::Anchors { .. } => {
+                Some(format!("a document must not contain more than {DOCUMENT_ALIASED} anchors"))
+            }
+            BudgetBreach::Nodes { .. } | BudgetBreach::Events { .. } => {
+                Some(format!("a document must not contain more than {DOCUMENT_NODES} values"))
+            }
+            BudgetBreach::ScalarBytes { .. } | BudgetBreach::RecordedAnchorBytes { .. } => {
+                Some(format!("aliases must not expand to more than {} MiB", RULE_TEXT_BYTES >> 20))
+            }
+            _ => None,
+        },
+        _ => None,
     }
 }
 
@@ -225,6 +266,32 @@ mod tests {
             let expected = json!({ "größe": value, "b": [value, "x !str y", KEY] });
             assert_eq!(parse_kubectl_yaml(&text).unwrap(), expected, "{text}");
             assert_eq!(documents(&text), [expected], "{text}");
+        }
+    }
+
+    #[test]
+    fn many_rules_may_share_one_anchor() {
+        let text = format!("- &base {{ a: 1 }}\n{}", "- { <<: *base }\n".repeat(10_001));
+
+        assert_eq!(documents(&text), [json!(vec![json!({ "a": 1 }); 10_002])]);
+    }
+
+    #[test]
+    fn yaml_beyond_limit_is_too_large() {
+        let too_deep = DOCUMENT_DEPTH + 1;
+        let aliases = |value: &str, count| format!("- &a {value}\n{}", "- *a\n".repeat(count));
+        let cases = [
+            ("- ".repeat(too_deep) + "a", "24 levels"),
+            ("[".repeat(too_deep) + &"]".repeat(too_deep), "24 levels"),
+            (aliases(&format!("[{}]", "a,".repeat(998)), 101), "100000 values"),
+            (aliases(&"a".repeat(1 << 20), 64), "64 MiB"),
+        ];
+
+        for (text, limit) in cases {
+            let problems = parse_text(&text).unwrap_err();
+
+            assert_eq!(problems.list()[0].code, ProblemCode::TooLarge, "{problems}");
+            assert!(problems.to_string().contains(limit), "{problems}");
         }
     }
 

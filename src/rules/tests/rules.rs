@@ -220,9 +220,10 @@ fn parser_rejects_deep_nesting_and_yaml_bombs() {
         let copies = vec![format!("*a{}", level - 1); 10].join(", ");
         laughs.push_str(&format!("b{level}: &a{level} [{copies}]\n"));
     }
-    for text in [deep, deep_keys, laughs] {
-        let problems = rules_from_yaml_or_json(&text).unwrap_err();
-        assert_eq!(problems.list()[0].code, ProblemCode::Syntax);
+    for (text, limit) in [(deep, "24 levels"), (deep_keys, "24 levels"), (laughs, "100000 values")]
+    {
+        let refusal = problems(&text);
+        assert!(refusal.contains(limit), "{refusal}");
     }
     let keys: String = (0..100_000).map(|key| format!("\"k{key}\": 1,")).collect();
     let wide = format!("{{{keys} \"id\": \"a\"}}");
