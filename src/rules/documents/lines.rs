@@ -3,6 +3,8 @@
 //! The text is parsed a second time, but only if it has problems. If that fails, the problems are
 //! reported without line numbers.
 
+use std::cell::LazyCell;
+
 use serde_saphyr::Spanned;
 use tradewind_model::text::file_text::copied;
 
@@ -15,9 +17,8 @@ const MAX_NODES: usize = 250_000;
 
 /// Formats each problem of a file as a line such as `rules.yaml:7: /data/match: …`.
 pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<String> {
-    let options = serde_saphyr::options! { budget: serde_saphyr::budget! { max_nodes: MAX_NODES } };
-    let documents: Vec<Spanned<SpannedTree>> =
-        serde_saphyr::from_multiple_with_options(text, options).unwrap_or_default();
+    // A text that was refused as a whole, for example for its size, must not be parsed again.
+    let documents = LazyCell::new(|| spanned_documents(text));
     let listed = problems.list().iter().map(|problem| {
         // Add no line number to a problem with the whole text. A syntax error, for example, states
         // its own position.
@@ -38,6 +39,11 @@ pub fn problems_of_file(name: &str, text: &str, problems: &Problems) -> Vec<Stri
     let hidden = copied(text).filter(|hint| !lines.iter().any(|line| line.contains(hint)));
     lines.extend(hidden.map(|hint| format!("{name}: {hint}")));
     lines
+}
+
+fn spanned_documents(text: &str) -> Vec<Spanned<SpannedTree>> {
+    let options = serde_saphyr::options! { budget: serde_saphyr::budget! { max_nodes: MAX_NODES } };
+    serde_saphyr::from_multiple_with_options(text, options).unwrap_or_default()
 }
 
 /// The line of the innermost part that a JSON pointer leads to.
