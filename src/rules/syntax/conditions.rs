@@ -241,7 +241,8 @@ fn checked_regex(
 
 fn regex_error(text: &str, refused: &RegexRefused) -> InvalidValue {
     if refused.too_large {
-        let error = InvalidValue::new(format!("{} is too large once compiled", quoted(text)));
+        let most = REGEX_NFA_BYTES >> 10;
+        let error = InvalidValue::new(format!("{} exceeds {most} KiB once compiled", quoted(text)));
         return error.code(ProblemCode::TooLarge);
     }
     InvalidValue::new(format!(

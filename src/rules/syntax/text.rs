@@ -331,7 +331,9 @@ pub(crate) fn header_name(text: &str) -> Result<String, InvalidValue> {
 }
 
 pub fn cookie_name(text: &str) -> Result<String, InvalidValue> {
-    if is_token(text) && text.len() <= LABEL_BYTES {
+    if text.len() > LABEL_BYTES {
+        Err(InvalidValue::new(format!("a cookie name must not exceed {LABEL_BYTES} bytes")))
+    } else if is_token(text) {
         Ok(text.to_owned())
     } else {
         Err(InvalidValue::new(format!("{} is not a valid cookie name", quoted(text))))
