@@ -14,6 +14,7 @@ pub use tradewind_control::port::signature::PeerAuth;
 use tradewind_control::port::token::{ClusterState, PortAuthenticator};
 use tradewind_model::ids::{ClusterId, NodeId, PeerAddr, RuleId};
 use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::limits::{LABELS, NEIGHBOURS, WORD_BYTES};
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::rule::TargetAddress;
@@ -171,15 +172,32 @@ impl NodeOptions {
             }
         }
 
+        if !self.orchestrators.is_empty() {
+            self.check_region_and_labels(&mut wrong);
+        }
+
         // Check the numbers of neighbours.
         if self.near == 0 && self.neighbours.is_empty() {
             wrong.push("--near must be at least 1".to_string());
         }
-        if self.near + self.far > tradewind_model::limits::NEIGHBOURS / 2 {
+        if self.near + self.far > NEIGHBOURS / 2 {
             wrong.push("the sum of --near and --far must not exceed 16".to_string());
         }
 
         if wrong.is_empty() { Ok(()) } else { Err(NodeError::Settings(wrong)) }
+    }
+
+    /// Checks the limits beyond which an orchestrator cannot read this node's `Hello`.
+    fn check_region_and_labels(&self, wrong: &mut Vec<String>) {
+        if self.region.len() > WORD_BYTES {
+            wrong.push(format!("--region must not exceed {WORD_BYTES} bytes"));
+        }
+        if self.labels.len() > LABELS {
+            wrong.push(format!("--label: a node can have at most {LABELS} labels"));
+        }
+        if self.labels.iter().any(|(name, value)| name.len().max(value.len()) > WORD_BYTES) {
+            wrong.push(format!("--label: a name or value must not exceed {WORD_BYTES} bytes"));
+        }
     }
 
     /// Returns the URLs of the configured orchestrators in canonical form, so that they match the
