@@ -152,7 +152,8 @@ impl CertificateService for CertificateCalls {
 
         let (names, challenge) = requested_names(request.get_ref())?;
         if names.is_empty() || names.len() > limits::MANAGED_NAMES {
-            return Err(Status::invalid_argument("at least one name is required"));
+            let detail = format!("between 1 and {} names are required", limits::MANAGED_NAMES);
+            return Err(Status::invalid_argument(detail));
         }
 
         let mut names = self.allowed_names(CallerPermissions::of(&request), names).await?;

@@ -94,7 +94,10 @@ async fn check(
     let (bytes, held) = reading.map_err(|error| {
         let detail = error.to_string();
         match error {
-            BodyReadError::TooLarge(_) => Status::out_of_range(detail),
+            // The documented limit does not include the message's prefix.
+            BodyReadError::TooLarge(_) => {
+                Status::out_of_range(BodyReadError::TooLarge(limits::RULE_TEXT_BYTES).to_string())
+            }
             BodyReadError::Incomplete => Status::cancelled(detail),
             BodyReadError::Full | BodyReadError::Busy => Status::resource_exhausted(detail),
         }
