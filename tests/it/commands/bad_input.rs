@@ -104,10 +104,6 @@ fn node_survives_malicious_peer_digests() {
         );
     }
 
-    let declared = [("content-length", "2000000"), ("content-type", "application/json")];
-    let large = http_with(node.peer, "POST", "/v1/configuration-update", &declared, None).unwrap();
-    assert_eq!((large.status, large.json()["code"].as_str()), (413, Some("too_large")));
-
     // A well-formed but false digest gets a response, and changes no rule because it is unsigned.
     let lie = format!("{{\"from\": \"{from}\", \"versions\": {{\"demo\": 900, \"new\": 3}}}}");
     assert_eq!(post(&lie), 200);

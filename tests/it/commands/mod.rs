@@ -6,6 +6,7 @@ pub mod clusters;
 mod documents;
 mod explain;
 mod later_fields;
+mod limits;
 mod maintenance;
 mod other_writers;
 mod pipelines;
