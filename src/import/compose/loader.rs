@@ -93,7 +93,10 @@ impl<'a> Loader<'a> {
     ) -> Result<Value, Problems> {
         self.includes.set(self.includes.get() + 1);
         if scope.depth > MAX_DEPTH || self.includes.get() > MAX_INCLUDES {
-            return Err(problem(from, "include: circular reference between files"));
+            let why = format!(
+                "include: circular reference, or more than {MAX_DEPTH} levels or {MAX_INCLUDES} files"
+            );
+            return Err(problem(from, &why));
         }
 
         // Find the included files and their base directory.
@@ -145,7 +148,8 @@ impl<'a> Loader<'a> {
             return Ok(service.clone());
         };
         if scope.depth > MAX_DEPTH {
-            return Err(problem(&file.path, "extends: circular reference between services"));
+            let why = format!("extends: circular reference, or more than {MAX_DEPTH} levels");
+            return Err(problem(&file.path, &why));
         }
 
         let scope = LoadContext { depth: scope.depth + 1, ..scope };
