@@ -1,7 +1,8 @@
 //! Keeps an idle connection open to a distant address that has had a request recently.
 //!
 //! One task for each address looks for an idle connection once a second. If the node has none, or its
-//! last one is about to expire, the task opens a spare. A busy address needs none.
+//! last one is about to expire, the task opens a spare. A busy HTTP/2 connection thus has a successor
+//! when the server retires it, as nginx does after 1,000 requests.
 //!
 //! With a keep-alive timeout of 5 s, a single request is followed by about 90 handshakes. With HTTP/2,
 //! it is five.
@@ -24,7 +25,6 @@ use crate::upstream::pool::{Endpoint, Lease};
 const MIN_DISTANCE: Duration = Duration::from_millis(20);
 /// How long after its last request an address keeps a spare.
 const KEEP_TIME: Duration = Duration::from_mins(5);
-/// The time between checks. An address with a request in this time counts as busy.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An address gets no spares if they last for less than this.
 const MIN_LIFETIME: Duration = Duration::from_secs(2);
@@ -110,9 +110,6 @@ impl SpareKeeper {
             sleep(pause).await;
             pause = CHECK_INTERVAL;
             let Some(lead) = self.handshake_time().filter(|_| self.is_wanted()) else { break };
-            if warmth.quiet_time() < CHECK_INTERVAL {
-                continue;
-            }
 
             if let Some(left) = self.find_idle(lead).await {
                 pause = pause.min(left);

@@ -165,6 +165,24 @@ fn expiring_connection_is_replaced_until_target_leaves_rule() {
     eventually("the task ends", || proxy.metrics.warm_addresses.get() == 0);
 }
 
+#[tokio::test]
+async fn http2_spare_waits_until_used_connection_is_retired() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let test = async {
+        let ([pool, _], to) = two_pools(Scheme::H2c, listener.local_addr().unwrap());
+        let mut first = pool.open(&to, false).await.unwrap().0;
+        let used = first.http2().unwrap().connection.clone();
+        assert!(pool.open_spare(&to, true, Duration::from_secs(50)).await);
+        drop(first);
+
+        let mut next = pool.kept(&to, false, true, Instant::now()).unwrap();
+        assert!(Rc::ptr_eq(&next.http2().unwrap().connection, &used));
+        next.spoil();
+        assert!(pool.kept(&to, false, true, Instant::now()).is_some());
+    };
+    LocalSet::new().run_until(test).await;
+}
+
 #[test]
 fn only_distant_first_choice_with_known_timeout_gets_spare() {
     let announces = Origin::start(announcing);

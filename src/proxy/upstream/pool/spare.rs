@@ -44,7 +44,13 @@ impl ConnectionPool {
         self.close_spare(to);
         self.watch(opened.remote());
         match opened {
-            OpenedConnection::Http2(connection) => drop(self.share(to, *connection)),
+            OpenedConnection::Http2(connection) => {
+                self.share(to, *connection);
+                // Move it to the front, where it is chosen last.
+                if let Some(known) = self.shared.borrow_mut().get_mut(to) {
+                    known.connections.rotate_right(1);
+                }
+            }
             // The target has changed its protocol, so nothing is known about its timeout.
             OpenedConnection::Http1(_) if is_http2 => return false,
             OpenedConnection::Http1(mut connection) => {
