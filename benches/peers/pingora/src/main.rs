@@ -1,6 +1,8 @@
-//! Pingora in front of one origin, in one thread, with nothing logged: for `tradewind bench proxy`.
+//! Pingora in front of one origin, with nothing logged: for `tradewind bench proxy` and `warm.py`.
 //!
-//! pingora-bench LISTEN TLS_LISTEN CERTIFICATE KEY ORIGIN
+//! pingora-bench LISTEN TLS_LISTEN CERTIFICATE KEY ORIGIN [THREADS [ORIGIN_CA]]
+//!
+//! The default is one thread. With a CA file, the origin is reached over TLS as `localhost`.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -11,10 +13,18 @@ use async_trait::async_trait;
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::proxy::{ProxyHttp, Session, http_proxy_service};
 use pingora::server::Server;
+use pingora::server::configuration::ServerConf;
 use pingora::upstreams::peer::HttpPeer;
 
+const USAGE: &str = "pingora-bench LISTEN TLS_LISTEN CERTIFICATE KEY ORIGIN [THREADS [ORIGIN_CA]]";
+/// The requests that share an HTTP/2 connection to the origin. Pingora's default is one.
+const MAX_STREAMS: usize = 100;
+
 /// Every request goes to the same place.
-struct ToOrigin(SocketAddr);
+struct ToOrigin {
+    address: SocketAddr,
+    uses_tls: bool,
+}
 
 #[async_trait]
 impl ProxyHttp for ToOrigin {
@@ -31,7 +41,14 @@ impl ProxyHttp for ToOrigin {
         _session: &mut Session,
         _id: &mut String,
     ) -> pingora::Result<Box<HttpPeer>> {
-        Ok(Box::new(HttpPeer::new(self.0, false, String::new())))
+        if !self.uses_tls {
+            return Ok(Box::new(HttpPeer::new(self.address, false, String::new())));
+        }
+
+        let mut peer = HttpPeer::new(self.address, true, "localhost".to_owned());
+        peer.options.set_http_version(2, 1);
+        peer.options.max_h2_streams = MAX_STREAMS;
+        Ok(Box::new(peer))
     }
 
     /// Adds the fields that Tradewind adds.
@@ -67,12 +84,19 @@ impl ProxyHttp for ToOrigin {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [listen, tls_listen, certificate, key, origin] = arguments.as_slice() else {
-        return Err("pingora-bench LISTEN TLS_LISTEN CERTIFICATE KEY ORIGIN".into());
+    let [listen, tls_listen, certificate, key, origin, optional @ ..] = arguments.as_slice() else {
+        return Err(USAGE.into());
     };
-    let mut server = Server::new(None)?;
+    let settings = ServerConf {
+        threads: optional.first().map_or(Ok(1), |threads| threads.parse())?,
+        ca_file: optional.get(1).cloned(),
+        ..ServerConf::default()
+    };
+    let proxy = ToOrigin { address: origin.parse()?, uses_tls: settings.ca_file.is_some() };
+
+    let mut server = Server::new_with_opt_and_conf(None, settings);
     server.bootstrap();
-    let mut service = http_proxy_service(&server.configuration, ToOrigin(origin.parse()?));
+    let mut service = http_proxy_service(&server.configuration, proxy);
     service.add_tcp(listen);
     service.add_tls(tls_listen, certificate, key)?;
     server.add_service(service);
