@@ -8,11 +8,11 @@ Settings = dict[str, object]
 FIELDS = {"x-forwarded-host": "%REQ(:authority)%", "via": "1.1 bench", "cdn-loop": "bench"}
 
 
-def command(folder: Path, listener: Settings, clusters: list[Settings]) -> list[str]:
-    """Writes the configuration, and returns the command that runs it with one worker."""
+def command(folder: Path, listener: Settings, clusters: list[Settings], workers: int = 1) -> list[str]:
+    """Writes the configuration, and returns the command that runs it."""
     file = folder / "envoy.json"
     file.write_text(json.dumps({"static_resources": {"listeners": [listener], "clusters": clusters}}))
-    return ["envoy", "-c", str(file), "--concurrency", "1", "--log-level", "error", "--disable-hot-restart"]
+    return ["envoy", "-c", str(file), "--concurrency", str(workers), "--log-level", "error", "--disable-hot-restart"]
 
 
 def http2_listener(port: int, routes: dict[str, str]) -> Settings:
@@ -49,7 +49,7 @@ def certificate(chain: Path, key: Path) -> Settings:
 
 
 def cluster(name: str, port: int, http2: bool = False, host: str = "127.0.0.1") -> Settings:
-    limits = dict.fromkeys(["max_connections", "max_pending_requests", "max_requests"], 1_000_000)
+    limits = dict.fromkeys(["max_connections", "max_pending_requests", "max_requests", "max_retries"], 1_000_000)
     endpoints = [{"lb_endpoints": [{"endpoint": {"address": address(port, host=host)}}]}]
     kind = "upstreams.http.v3.HttpProtocolOptions"
     protocol = "http2_protocol_options" if http2 else "http_protocol_options"
@@ -63,8 +63,9 @@ def cluster(name: str, port: int, http2: bool = False, host: str = "127.0.0.1") 
     }
 
 
-def connection_manager(codec: str, routes: dict[str, str]) -> Settings:
-    matches = [{"match": {"prefix": path}, "route": {"cluster": to, "timeout": "0s"}} for path, to in routes.items()]
+def connection_manager(codec: str, routes: dict[str, str], **route_settings: object) -> Settings:
+    action = {"timeout": "0s", **route_settings}
+    matches = [{"match": {"prefix": path}, "route": {"cluster": to, **action}} for path, to in routes.items()]
     router = extension("filters.http.router.v3.Router", dynamic_stats=False)
     manager = extension(
         "filters.network.http_connection_manager.v3.HttpConnectionManager",

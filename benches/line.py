@@ -1,4 +1,4 @@
-"""A long line for distance.py: a TUN device that delays, drops and limits the packets of TCP and QUIC.
+"""A long line for the benchmarks: a TUN device that delays, drops and limits the packets of TCP and QUIC.
 
 A server listens at SERVER, and a client reaches it over the line at FAR.
 """
@@ -16,7 +16,7 @@ import select
 import struct
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 # Flipping one bit turns CLIENT into FAR_CLIENT and FAR into SERVER, and back. The checksums stay valid.
 CLIENT, SERVER, FAR_CLIENT, FAR = (f"10.7.0.{number}" for number in range(4, 8))
@@ -32,11 +32,15 @@ TUN_F_CSUM, TUN_F_TSO4 = 1, 2
 ROUND_TRIP = 0.1
 JITTER_PERIOD = 0.02
 
+# Receives each IP packet that enters the line. It runs in the line's own process.
+Capture = Callable[[bytearray], None]
+
 
 @dataclasses.dataclass(frozen=True)
 class Line:
-    """The properties of each direction. Times are seconds."""
+    """The round trip, and the properties of each direction. Times are seconds."""
 
+    round_trip: float = ROUND_TRIP
     loss: float = 0
     mbit: float | None = None
     queue: float = 0.05
@@ -45,7 +49,7 @@ class Line:
 
 
 @contextlib.contextmanager
-def opened(line: Line) -> Iterator[ctypes.c_long]:
+def opened(line: Line, capture: Capture | None = None) -> Iterator[ctypes.c_long]:
     """Runs the line in this network namespace. Yields the count of packets that its queues have dropped."""
     tun = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(tun, TUNSETIFF, struct.pack("16sH", b"line", IFF_TUN | IFF_NO_PI | IFF_VNET_HDR))
@@ -61,7 +65,8 @@ def opened(line: Line) -> Iterator[ctypes.c_long]:
         pathlib.Path("/proc/sys/net/ipv4", name).write_text(value)
 
     dropped = multiprocessing.RawValue(ctypes.c_long)
-    process = multiprocessing.get_context("fork").Process(target=carry, args=(tun, line, dropped), daemon=True)
+    context = multiprocessing.get_context("fork")
+    process = context.Process(target=carry, args=(tun, line, dropped, capture), daemon=True)
     process.start()
     os.close(tun)
     try:
@@ -92,17 +97,19 @@ class Direction:
         if now > self.jitter_until:
             self.jitter = random.uniform(0, self.line.jitter)
             self.jitter_until = now + JITTER_PERIOD
-        self.packets.append((self.busy_until + ROUND_TRIP / 2 + self.jitter, packet))
+        self.packets.append((self.busy_until + self.line.round_trip / 2 + self.jitter, packet))
         return True
 
 
-def carry(tun: int, line: Line, dropped: ctypes.c_long) -> None:
+def carry(tun: int, line: Line, dropped: ctypes.c_long, capture: Capture | None) -> None:
     directions = [Direction(line), Direction(line)]
     while True:
         due = min((it.packets[0][0] for it in directions if it.packets), default=time.monotonic() + 1)
         if select.select([tun], [], [], max(0, due - time.monotonic()))[0]:
             packet = bytearray(os.read(tun, 70_000))
             if packet[IP_HEADER] >> 4 == 4 and random.random() >= line.loss:
+                if capture:
+                    capture(packet[IP_HEADER:])
                 packet[SOURCE_END] ^= FLIPPED_BIT
                 packet[DESTINATION_END] ^= FLIPPED_BIT
                 if not directions[packet[DESTINATION_END] % 2].send(packet, time.monotonic()):
