@@ -47,6 +47,8 @@ BUSY_RATE = 100
 RATES = (0.1, 1, BUSY_RATE)
 # The measured part has about 1,000 requests, after which nginx closes an HTTP/2 connection.
 BUSY_SECONDS = 12
+# More would need most of a core, and delay the requests of all cells.
+CONCURRENT_BUSY_RUNS = 2
 # A run's first requests and its first seconds are not measured.
 WARM_UP_REQUESTS = 3
 WARM_UP_SECONDS = 2
@@ -193,7 +195,7 @@ def start_runs(programs: Programs, cells: Sequence[Cell], alone: bool) -> list[R
 
 
 async def load_all(runs: Sequence[Run], arrivals: dict[float, list[float]]) -> None:
-    """The quiet cells run concurrently. Meanwhile, the busy cells take turns, each with all of its proxies."""
+    """The quiet runs are all concurrent. Meanwhile, the busy runs take turns."""
 
     async def load_together(group: Sequence[Run]) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -201,9 +203,9 @@ async def load_all(runs: Sequence[Run], arrivals: dict[float, list[float]]) -> N
                 tasks.create_task(load(run, arrivals[run.cell.rate], index * STAGGER_SECONDS))
 
     quiet = asyncio.create_task(load_together([run for run in runs if run.cell.rate != BUSY_RATE]))
-    for cell, group in itertools.groupby(runs, lambda run: run.cell):
-        if cell.rate == BUSY_RATE:
-            await load_together(list(group))
+    busy = [run for run in runs if run.cell.rate == BUSY_RATE]
+    for first in range(0, len(busy), CONCURRENT_BUSY_RUNS):
+        await load_together(busy[first : first + CONCURRENT_BUSY_RUNS])
     await quiet
 
 
@@ -213,7 +215,9 @@ async def load(run: Run, arrivals: Sequence[float], delay: float) -> None:
     measured = []
     async with asyncio.TaskGroup() as tasks:
         for index, at in enumerate(arrivals):
-            await asyncio.sleep(start + at - time.monotonic())
+            # Yielding while behind schedule would limit the rate to one request for each turn of the event loop.
+            if (pause := start + at - time.monotonic()) > 0:
+                await asyncio.sleep(pause)
             task = tasks.create_task(request(run.route.port, start + at))
             if index >= WARM_UP_REQUESTS and at >= WARM_UP_SECONDS:
                 measured.append(task)
