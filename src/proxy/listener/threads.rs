@@ -61,6 +61,7 @@ use crate::transport::write_batch::WriteBatch;
 use crate::upstream::dial::{Distance, TargetDialer};
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::pool::ConnectionPool;
+use crate::upstream::pool::takeover::Inboxes;
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
@@ -189,7 +190,7 @@ impl ProxyHandle {
 
         // Prepare one thread for each row of sockets.
         let mut prepared = Vec::new();
-        let has_siblings = rows.len() > 1;
+        let inboxes = (rows.len() > 1).then(Arc::<Inboxes>::default);
         for sockets in rows {
             let row = datagrams.as_mut().and_then(Vec::pop);
             let http3 = endpoints.clone().zip(row).map(ThreadSockets::new);
@@ -198,8 +199,9 @@ impl ProxyHandle {
             let cache = cache.clone();
             let watched = watched.clone();
             let ports = ports.clone();
+            let inboxes = inboxes.clone();
             let serve =
-                move |reactor| run(&config, &ports, cache, reactor, http3, watched, has_siblings);
+                move |reactor| run(&config, &ports, cache, reactor, http3, watched, inboxes);
             prepared.push(PreparedThread::new(sockets, serve).map_err(fail)?);
         }
 
@@ -283,7 +285,7 @@ fn run(
     Reactor { runtime, listeners }: Reactor,
     http3: Option<ThreadSockets>,
     phase: watch::Receiver<TrafficPhase>,
-    has_siblings: bool,
+    inboxes: Option<Arc<Inboxes>>,
 ) {
     let bounds = config.bounds;
     window::limit_budget(bounds.windows);
@@ -295,8 +297,8 @@ fn run(
 
     runtime.block_on(async {
         tokio::task::spawn_local(pipeline.worker.pool.clone().run_upkeep());
-        if has_siblings {
-            pipeline.worker.pool.share_with_other_threads();
+        if let Some(inboxes) = &inboxes {
+            pipeline.worker.pool.share_with_other_threads(inboxes);
         }
         if let Some(log_sender) = pipeline.worker.access_log.clone() {
             tokio::task::spawn_local(log_sender.keep());

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use tradewind_model::lock::Locked;
 
 use crate::upstream::idle_limit::IdleLimit;
-use crate::upstream::pool::takeover::Inbox;
 
 /// The precision of the time of the last request. It limits the writes to memory that all threads
 /// read.
@@ -20,8 +19,8 @@ const PRECISION_MS: u64 = 100;
 
 #[derive(Debug)]
 pub(crate) struct Warmth {
-    /// The threads that may have an idle connection, each with the hash of its endpoint.
-    holders: Mutex<Vec<(u64, Inbox)>>,
+    /// The hash of an endpoint, and the number of a thread that may have an idle connection to it.
+    holders: Mutex<Vec<(u64, usize)>>,
     created: Instant,
     /// The last request that would have benefited from a spare, in milliseconds since `created`.
     last_request_ms: AtomicU64,
@@ -34,22 +33,20 @@ pub(crate) struct Warmth {
 }
 
 impl Warmth {
-    pub(super) fn add_holder(&self, endpoint: u64, inbox: Inbox) {
-        self.holders.locked().push((endpoint, inbox));
+    pub(super) fn add_holder(&self, endpoint: u64, thread: usize) {
+        self.holders.locked().push((endpoint, thread));
     }
 
-    pub(super) fn remove_holder(&self, endpoint: u64, inbox: &Inbox) {
-        self.holders
-            .locked()
-            .retain(|(hash, other)| *hash != endpoint || !other.same_channel(inbox));
+    pub(super) fn remove_holder(&self, endpoint: u64, thread: usize) {
+        self.holders.locked().retain(|holder| *holder != (endpoint, thread));
     }
 
     /// The threads other than `own` that may have an idle connection, the most recent one first.
-    pub(super) fn other_holders(&self, endpoint: u64, own: &Inbox) -> Vec<Inbox> {
+    pub(super) fn other_holders(&self, endpoint: u64, own: usize) -> Vec<usize> {
         let holders = self.holders.locked();
         let others =
-            holders.iter().rev().filter(|(hash, it)| *hash == endpoint && !it.same_channel(own));
-        others.map(|(_, inbox)| inbox.clone()).collect()
+            holders.iter().rev().filter(|(hash, thread)| *hash == endpoint && *thread != own);
+        others.map(|(_, thread)| *thread).collect()
     }
 
     /// Records a request, and for how long its response allows a spare to be used.

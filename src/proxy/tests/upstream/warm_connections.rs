@@ -47,11 +47,12 @@ fn announcing(_: &str, stream: &mut TcpStream) -> bool {
 
 /// Two sharing pools, as of two threads, and a distant endpoint.
 fn two_pools(scheme: Scheme, address: SocketAddr) -> ([Rc<ConnectionPool>; 2], Endpoint) {
+    let inboxes = Arc::default();
     let pools = [(); 2].map(|()| {
         let mut dialer = named(scheme, address.port(), &[]).1;
         dialer.distance = Some(Arc::new(|_| 4 * FAR));
         let pool = ConnectionPool::new(dialer, IdleBudget::unlimited());
-        pool.share_with_other_threads();
+        pool.share_with_other_threads(&inboxes);
         pool
     });
     (pools, Endpoint::for_test(scheme, "127.0.0.1", address.port()))

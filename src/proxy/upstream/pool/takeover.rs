@@ -13,12 +13,13 @@
 use std::cell::{OnceCell, RefCell};
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
+use tradewind_model::lock::Locked;
 
 use super::upkeep::max_idle_time;
 use super::{ConnectionPool, Endpoint};
@@ -29,8 +30,10 @@ use crate::upstream::http2::connection::DetachedHttp2;
 /// The part of a round trip for which a thread waits for the others, which may be overloaded.
 const WAIT_DIVISOR: u32 = 4;
 
-/// The channel to one thread. It holds at most one inquiry for each request that waits.
-pub(crate) type Inbox = mpsc::UnboundedSender<Inquiry>;
+/// The channels to the threads that share their connections. Each holds at most one inquiry for each
+/// request that waits.
+#[derive(Default)]
+pub(crate) struct Inboxes(Mutex<Vec<mpsc::UnboundedSender<Inquiry>>>);
 
 /// The conditions that a connection must meet.
 #[derive(Clone, Copy)]
@@ -44,7 +47,7 @@ pub(crate) struct Need {
 }
 
 /// A request for an idle connection. Dropping it tells the sender that there is none.
-pub(crate) struct Inquiry {
+struct Inquiry {
     to: Endpoint,
     need: Need,
     reply: oneshot::Sender<Detached>,
@@ -58,16 +61,18 @@ enum Detached {
 /// The registrations of one thread.
 #[derive(Default)]
 pub(super) struct Offers {
-    /// Empty if the pool does not share its connections.
-    inbox: OnceCell<Inbox>,
+    /// All inboxes, and the index of this thread's. Empty if the pool does not share its connections.
+    threads: OnceCell<(Arc<Inboxes>, usize)>,
     endpoints: RefCell<ByEndpoint<()>>,
 }
 
 impl ConnectionPool {
-    /// Shares the pool's idle connections with the other pools that do so.
-    pub(crate) fn share_with_other_threads(self: &Rc<Self>) {
+    /// Shares the pool's idle connections with the other pools of `inboxes`.
+    pub(crate) fn share_with_other_threads(self: &Rc<Self>, inboxes: &Arc<Inboxes>) {
         let (tx, mut rx) = mpsc::unbounded_channel();
-        self.offers.inbox.get_or_init(|| tx);
+        let mut senders = inboxes.0.locked();
+        self.offers.threads.get_or_init(|| (inboxes.clone(), senders.len()));
+        senders.push(tx);
 
         let pool = self.clone();
         spawn_local(async move {
@@ -80,15 +85,14 @@ impl ConnectionPool {
     /// Tries to move another thread's idle connection into this pool. Returns whether the pool has
     /// gained a connection.
     pub(crate) async fn take_over(self: &Rc<Self>, to: &Endpoint, need: Need) -> bool {
-        let (Some(own), Some(distance)) = (self.offers.inbox.get(), to.learned.distance()) else {
-            return false;
-        };
+        let Some((inboxes, own)) = self.offers.threads.get() else { return false };
+        let Some(distance) = to.learned.distance() else { return false };
 
         let asking = async {
-            for holder in to.learned.warmth().other_holders(to.hash, own) {
+            for holder in to.learned.warmth().other_holders(to.hash, *own) {
                 // An error means that the thread has ended, and drops `reply`.
                 let (reply, answer) = oneshot::channel();
-                let _ = holder.send(Inquiry { to: to.clone(), need, reply });
+                let _ = inboxes.0.locked()[holder].send(Inquiry { to: to.clone(), need, reply });
                 if let Ok(connection) = answer.await {
                     return self.adopt(to, connection).is_ok();
                 }
@@ -120,7 +124,7 @@ impl ConnectionPool {
 
     /// Registers this thread for the endpoint, if it has an idle connection.
     pub(super) fn offer(&self, to: &Endpoint) {
-        let Some(inbox) = self.offers.inbox.get() else { return };
+        let Some((_, own)) = self.offers.threads.get() else { return };
 
         // An equal endpoint has a different `Learned` if its target was removed and added again.
         let is_offered =
@@ -133,7 +137,7 @@ impl ConnectionPool {
 
         self.withdraw(to);
         self.offers.endpoints.borrow_mut().insert(to.clone(), ());
-        to.learned.warmth().add_holder(to.hash, inbox.clone());
+        to.learned.warmth().add_holder(to.hash, *own);
     }
 
     pub(super) fn withdraw_empty_offers(&self) {
@@ -152,9 +156,9 @@ impl ConnectionPool {
 
     fn withdraw(&self, to: &Endpoint) {
         if let Some((offered, ())) = self.offers.endpoints.borrow_mut().remove_entry(to)
-            && let Some(inbox) = self.offers.inbox.get()
+            && let Some((_, own)) = self.offers.threads.get()
         {
-            offered.learned.warmth().remove_holder(offered.hash, inbox);
+            offered.learned.warmth().remove_holder(offered.hash, *own);
         }
     }
 
