@@ -35,7 +35,7 @@ const HANDSHAKE_MARGIN: Duration = Duration::from_millis(200);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The task that keeps the spare of one address.
-struct SpareKeeper {
+struct SpareTask {
     worker: Rc<Worker>,
     /// The rule whose request has started the task.
     rule: RuleId,
@@ -74,7 +74,7 @@ fn note_distant_response(SendContext { exchange, attempt, .. }: SendContext<'_>,
 
     let worker = &exchange.worker;
     worker.metrics.warm_addresses.add(1);
-    let keeper = SpareKeeper {
+    let task = SpareTask {
         worker: worker.clone(),
         rule: attempt.route.id.clone(),
         target: attempt.upstream().known.clone(),
@@ -82,7 +82,7 @@ fn note_distant_response(SendContext { exchange, attempt, .. }: SendContext<'_>,
         is_http2: lease.is_http2(),
     };
     if worker.metrics.warm_addresses.get().unsigned_abs() <= worker.bounds.node_spares as u64 {
-        spawn_local(keeper.run());
+        spawn_local(task.run());
     }
 }
 
@@ -98,7 +98,7 @@ fn allows_spare(route: &ActiveRoute, index: usize) -> bool {
         && !upstream.is_down()
 }
 
-impl SpareKeeper {
+impl SpareTask {
     /// Runs until the address needs no spare or cannot get one. Its next request starts a new task.
     async fn run(self) {
         let pool = &self.worker.pool;
@@ -170,7 +170,7 @@ impl SpareKeeper {
     }
 }
 
-impl Drop for SpareKeeper {
+impl Drop for SpareTask {
     fn drop(&mut self) {
         self.worker.metrics.warm_addresses.add(-1);
         self.endpoint.learned.warmth().end_keeping();

@@ -114,7 +114,7 @@ async fn only_idle_connection_to_equal_endpoint_moves() {
 }
 
 #[tokio::test]
-async fn spare_replaces_previous_one_and_says_nothing_about_idle_timeout() {
+async fn spare_replaces_previous_one_and_has_own_idle_limit() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let test = async {
         let ([pool, _], to) = two_pools(Scheme::Http, listener.local_addr().unwrap());

@@ -137,7 +137,7 @@ impl ConnectionLiveness {
         }
     }
 
-    /// Whether nothing is in doubt that only this thread could follow up.
+    /// Whether no abandoned request or unanswered PING needs further checks.
     pub(super) fn is_settled(&self) -> bool {
         !self.may_hold_abandoned() && self.watch.pinged.get().is_none()
     }

@@ -10,7 +10,7 @@ use crate::upstream::idle_connection::IDLE_AGE;
 
 impl Lease {
     /// The endpoint for which a spare could be opened. `None` if a client has chosen the server name,
-    /// or the connection is not for everybody.
+    /// or the connection is not returned to the pool.
     pub(crate) fn spare_endpoint(&self) -> Option<&Endpoint> {
         let is_special = self.spoilt || self.owner.is_some() || self.endpoint.is_named_by_host;
         if is_special { None } else { Some(&self.endpoint) }
