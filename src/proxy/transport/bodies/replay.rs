@@ -1,7 +1,7 @@
 //! The sent part of a request's body, kept so that it can be sent again.
 //!
-//! The size is bounded. Large pieces share the memory into which they were read. Small ones are
-//! copied together, because each would keep a whole read buffer allocated.
+//! The size is bounded. The first large pieces share the memory into which they were read. All others
+//! are copied, because each would keep a whole read buffer allocated.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -95,7 +95,11 @@ impl Replay {
         self.bytes += data.len();
         if data.len() >= MIN_SHARED_BYTES {
             self.finish_joined();
-            self.push(data.clone(), data.len() * READ_BUFFER_FACTOR);
+            if self.bytes <= BYTES_MAX {
+                self.push(data.clone(), data.len() * READ_BUFFER_FACTOR);
+            } else {
+                self.push(Bytes::copy_from_slice(data), data.len());
+            }
             return;
         }
 
@@ -176,13 +180,12 @@ impl Replay {
     }
 }
 
-/// Prepares a piece for being kept on its own, and returns the memory that it then takes.
+/// Prepares a piece of a response for being kept on its own, and returns the memory that it then
+/// takes. A large piece fills its read buffer, or shares it with the next ones.
 pub(crate) fn detach(data: &mut Bytes) -> usize {
-    if data.len() >= MIN_SHARED_BYTES {
-        return data.len() * READ_BUFFER_FACTOR + PIECE_OVERHEAD;
+    if data.len() < MIN_SHARED_BYTES {
+        *data = Bytes::copy_from_slice(data);
     }
-
-    *data = Bytes::copy_from_slice(data);
     data.len() + PIECE_OVERHEAD
 }
 
@@ -269,6 +272,15 @@ mod tests {
         }
 
         assert!((1_000_000..1_050_000).contains(&charged), "{charged}");
+    }
+
+    #[test]
+    fn large_body_is_charged_little_more_than_its_size() {
+        let mut replay = Replay::up_to(&Full::new(Bytes::new()), 1 << 20);
+
+        assert!((0..64).all(|_| replay.keep(&data(vec![0; 16 << 10]))));
+
+        assert_eq!(replay.take_growth(), (1 << 20) + BYTES_MAX + 64 * PIECE_OVERHEAD);
     }
 
     #[test]

@@ -94,8 +94,7 @@ mod tests {
     fn retry_copy_uses_at_most_half_of_budget() {
         let budget = 1 << 20;
 
-        // A large piece is charged twice its length, for the buffer into which it was read.
-        let charged = 2 * (kept_bytes(budget, false) - replay::BYTES_MAX);
+        let charged = kept_bytes(budget, false) - replay::BYTES_MAX;
 
         assert!((budget / 2 - 2 * PIECE_BYTES..=budget / 2).contains(&charged), "{charged}");
     }
