@@ -70,11 +70,10 @@ impl<T: AuthResult> AuthCache<T> {
 
         if shard.bytes + bytes > SHARD_BYTES {
             shard.sweep(now);
-            // Clear a shard that is still nearly full, or the next insertions would soon scan it
-            // again.
+            // Make room in a shard that is still nearly full, or the next insertions would soon scan
+            // it again.
             if shard.bytes > SHARD_BYTES / 4 * 3 {
-                shard.results = HashMap::new();
-                shard.bytes = 0;
+                shard.evict_largest(SHARD_BYTES / 2);
             }
         }
 
@@ -99,6 +98,23 @@ impl<T: AuthResult> Shard<T> {
     fn sweep(&mut self, now: Moment) {
         for (_, (_, expired)) in self.results.extract_if(|_, (until, _)| *until <= now) {
             self.bytes -= entry_bytes(&expired);
+        }
+        self.results.shrink_to_fit();
+    }
+
+    /// Shrinks the shard to `max_bytes`. Starting with the largest results keeps a rule with large
+    /// approvals from displacing those of other rules.
+    fn evict_largest(&mut self, max_bytes: usize) {
+        let mut sizes = Vec::from_iter(
+            self.results.iter().map(|(key, (_, result))| (entry_bytes(result), *key)),
+        );
+        sizes.sort_unstable_by_key(|(bytes, _)| *bytes);
+
+        while self.bytes > max_bytes
+            && let Some((bytes, key)) = sizes.pop()
+        {
+            self.results.remove(&key);
+            self.bytes -= bytes;
         }
         self.results.shrink_to_fit();
     }
@@ -172,6 +188,18 @@ mod tests {
         assert_eq!(key(&("ab", "c")), key(&("ab", "c")));
         assert_ne!(key(&("ab", "c")), key(&("a", "bc")));
         assert_ne!(key(&(&b"ab"[..], &b"c"[..])), key(&(&b"a"[..], &b"bc"[..])));
+    }
+
+    #[test]
+    fn flood_of_large_results_keeps_small_ones() {
+        let results = AuthCache::default();
+        for number in 0..4_000 {
+            let bytes: usize = if number < 1_000 { 500 } else { 12_000 };
+            results.insert(key(&number), bytes, Moment::START, MINUTE);
+        }
+
+        assert!((0..1_000).all(|number| results.get(&key(&number), Moment::START).is_some()));
+        assert!(results.bytes() <= MAX_BYTES);
     }
 
     #[test]
