@@ -9,9 +9,6 @@ use crate::upstream::idle_limit::IdleLimit;
 
 /// How long a connection may be idle: less than the keep-alive timeout of common servers.
 pub(super) const IDLE_AGE: Duration = Duration::from_secs(55);
-/// How long every server is assumed to wait for a first request: a second less than the shortest
-/// common timeout.
-const FIRST_REQUEST_TIME: Duration = Duration::from_secs(4);
 
 pub(super) struct IdleConnection {
     pub(super) connection: Box<Http1Connection>,
@@ -46,7 +43,6 @@ impl IdleConnection {
     /// the connection. `repeatable` is whether the request may be retried otherwise.
     pub(super) fn is_safe(&self, learned: &Learned, repeatable: bool, idle: Duration) -> bool {
         self.connection.reuse_limits.announced().is_some()
-            || self.is_spare && idle < FIRST_REQUEST_TIME
             || idle_limit(learned, self.is_spare).allows(
                 idle,
                 self.connection.round_trip,

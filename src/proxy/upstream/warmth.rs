@@ -28,6 +28,8 @@ pub(crate) struct Warmth {
     spare_lifetime_ms: AtomicU64,
     /// Whether a task keeps a spare.
     is_kept: AtomicBool,
+    /// Whether the target has last closed an idle HTTP/2 connection within seconds.
+    pub(crate) closes_http2_early: AtomicBool,
     /// How long the target waits for the first request of a connection.
     pub(super) first_request_limit: IdleLimit,
 }
@@ -91,6 +93,7 @@ impl Default for Warmth {
             last_request_ms: AtomicU64::new(0),
             spare_lifetime_ms: AtomicU64::new(0),
             is_kept: AtomicBool::new(false),
+            closes_http2_early: AtomicBool::new(false),
             first_request_limit: IdleLimit::default(),
         }
     }

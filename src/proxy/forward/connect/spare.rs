@@ -4,11 +4,12 @@
 //! last one is about to expire, the task opens a spare. A busy HTTP/2 connection thus has a successor
 //! when the server retires it, as nginx does after 1,000 requests.
 //!
-//! With a keep-alive timeout of 5 s, a single request is followed by about 90 handshakes. With HTTP/2,
+//! With HTTP/1.1, a single request is followed by about 90 handshakes. With HTTP/2,
 //! it is five.
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::task::spawn_local;
@@ -94,6 +95,7 @@ fn allows_spare(route: &ActiveRoute, index: usize) -> bool {
         && rule.policy.forwarding.wait_for_target.is_zero()
         && rule.policy.passthrough.is_none()
         && !rule.upstreams.is_standby(index)
+        && !rule.upstreams.level(index).leaving
         && upstream.weight > 0
         && !upstream.is_down()
 }
@@ -111,8 +113,12 @@ impl SpareTask {
             pause = CHECK_INTERVAL;
             let Some(lead) = self.handshake_time().filter(|_| self.is_wanted()) else { break };
 
+            pool.observe_idle_http2(&self.endpoint);
             if let Some(left) = self.find_idle(lead).await {
                 pause = pause.min(left);
+                continue;
+            }
+            if self.is_http2 && warmth.closes_http2_early.load(Relaxed) {
                 continue;
             }
 

@@ -15,12 +15,12 @@ use tradewind_model::rule::{Rule, Scheme};
 use tradewind_rules::documents::document::rule_data_from_json;
 
 use super::dialling::named;
-use super::targets::Http2Origin;
+use super::targets::{Http2Origin, fine};
 use crate::exchange::bounds::Bounds;
 use crate::tests::telemetry::access_log::Logged;
 use crate::tests::test_proxy::{
-    Origin, Setup, TEST_TIMEOUT, TestProxy, closed_port, eventually, forward, forward_by, ok,
-    read_all, read_until, status,
+    Origin, Setup, TEST_TIMEOUT, TestProxy, block_on, closed_port, eventually, forward, forward_by,
+    ok, read_all, read_until, status,
 };
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::pool::takeover::Need;
@@ -127,6 +127,7 @@ async fn spare_replaces_previous_one_and_has_own_idle_limit() {
 
         // A write takes an old spare only once a spare has survived for longer.
         let after = |seconds| Instant::now() + Duration::from_secs(seconds);
+        assert!(pool.kept(&to, false, false, after(3)).is_none());
         pool.sweep(after(40));
         assert!(pool.kept(&to, false, false, after(45)).is_none());
         assert!(pool.kept(&to, false, false, after(30)).is_some());
@@ -185,6 +186,36 @@ async fn http2_spare_waits_until_used_connection_is_retired() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn http2_target_that_closes_idle_connections_early_gets_no_more_spares() {
+    const IDLE_TIMEOUT: Duration = Duration::from_millis(2_500);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = proxy(forward_by(Scheme::H2c, &[listener.local_addr().unwrap()]), FAR, 1, 1);
+    let (accepted, connections) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        block_on(async {
+            for stream in listener.incoming().flatten() {
+                accepted.send(()).unwrap();
+                stream.set_nonblocking(true).unwrap();
+                let stream = tokio::net::TcpStream::from_std(stream).unwrap();
+                let mut connection = h2::server::handshake(stream).await.unwrap();
+                while let Ok(Some(Ok((request, respond)))) =
+                    tokio::time::timeout(IDLE_TIMEOUT, connection.accept()).await
+                {
+                    fine(0, request, respond).await;
+                }
+            }
+        });
+    });
+
+    assert_eq!(status(&proxy.get()), 200);
+
+    // The pool's sweep may remove the first closed connection before it is observed.
+    let opened = (0..4).take_while(|_| connections.recv_timeout(2 * IDLE_TIMEOUT).is_ok()).count();
+    assert!((1..=2).contains(&opened), "{opened}");
+}
+
+#[test]
 fn only_distant_first_choice_with_known_timeout_gets_spare() {
     let announces = Origin::start(announcing);
     let silent = Origin::start(ok);
@@ -197,6 +228,7 @@ fn only_distant_first_choice_with_known_timeout_gets_spare() {
         ("near", plain(), NEAR, 1, 0),
         ("off", plain(), FAR, 0, 0),
         ("no timeout", forward(&[silent.address]), FAR, 1, 0),
+        ("leaving", rule(json!({ "targets": [{ "url": url, "leaving": true }] })), FAR, 1, 0),
         ("standby", rule(json!({ "targets": standby })), FAR, 1, 0),
         ("asleep", rule(json!({ "targets": [url], "waitForTarget": "5s" })), FAR, 1, 0),
         (

@@ -1,12 +1,21 @@
 //! Opens a spare connection, which waits in the pool for its first request.
 //! `forward::connect::spare` decides when.
 
+use std::ops::Range;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::{Carrier, ConnectionPool, Endpoint, Lease};
 use crate::upstream::dial::OpenedConnection;
 use crate::upstream::idle_connection::IDLE_AGE;
+
+/// The longest use of an HTTP/1.1 spare. A server that reloads waits for the first request of each
+/// connection, and would answer it with its old configuration.
+const MAX_HTTP1_LIFETIME: Duration = Duration::from_secs(4);
+/// An HTTP/2 server that closes a connection after an idle time in this range may tie up a worker for
+/// it, as gunicorn does. An earlier close ends a connection that has had its last request.
+const SHORT_IDLE_TIMES: Range<Duration> = Duration::from_millis(1_500)..Duration::from_secs(10);
 
 impl Lease {
     /// The endpoint for which a spare could be opened. `None` if a client has chosen the server name,
@@ -20,7 +29,9 @@ impl Lease {
     /// announces no timeout, because a connection without a request may block one of its workers.
     pub(crate) fn spare_lifetime(&self) -> Option<Duration> {
         match &self.carrier {
-            Carrier::Http1(connection) => Some(connection.reuse_limits.announced()?.min(IDLE_AGE)),
+            Carrier::Http1(connection) => {
+                Some(connection.reuse_limits.announced()?.min(MAX_HTTP1_LIFETIME))
+            }
             Carrier::Http2(_) => Some(IDLE_AGE),
             Carrier::Uploading(_) | Carrier::Over => None,
         }
@@ -64,9 +75,25 @@ impl ConnectionPool {
         true
     }
 
+    /// Records how the target treats idle HTTP/2 connections. Must be called about once a second.
+    pub(crate) fn observe_idle_http2(&self, to: &Endpoint) {
+        let mut shared = self.shared.borrow_mut();
+        let Some(known) = shared.get_mut(to) else { return };
+
+        for connection in &known.connections {
+            if connection.is_good() && connection.idle() >= SHORT_IDLE_TIMES.end {
+                to.learned.warmth().closes_http2_early.store(false, Relaxed);
+            } else if !connection.is_good() && SHORT_IDLE_TIMES.contains(&connection.idle()) {
+                to.learned.warmth().closes_http2_early.store(true, Relaxed);
+            }
+        }
+        known.connections.retain(|it| it.is_good());
+    }
+
     pub(crate) fn close_spare(&self, to: &Endpoint) {
         if let Some(kept) = self.idle.borrow_mut().get_mut(to) {
-            kept.retain(|it| !it.is_spare);
+            // Check it once more, so that later spares are known to survive for this long.
+            kept.retain_mut(|it| it.check(&to.learned, Instant::now()) && !it.is_spare);
         }
         if let Some(known) = self.shared.borrow_mut().get_mut(to) {
             known.connections.retain(|it| it.is_extra || !it.is_unused());
