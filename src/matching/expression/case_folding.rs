@@ -49,14 +49,27 @@ impl Folder<'_> {
             Ast::Concat(concat) => concat.asts.iter_mut().try_for_each(|it| self.visit(it))?,
             Ast::Alternation(any) => any.asts.iter_mut().try_for_each(|it| self.visit(it))?,
             Ast::ClassUnicode(class) if folds => {
-                *tree = case_sensitive(&self.property(class)?, class.span);
+                *tree = self.case_sensitive(&self.property(class)?, tree)?;
             }
             Ast::ClassBracketed(class) if folds && !is_plain_ascii(&class.kind) => {
-                *tree = case_sensitive(&self.bracketed(class)?, class.span);
+                *tree = self.case_sensitive(&self.bracketed(class)?, tree)?;
             }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Builds the tree of `(?-i:…)` that matches `folded`. It keeps the `written` class if folding has
+    /// changed nothing, because a list of ranges takes far more memory than `\w` does.
+    fn case_sensitive(&self, folded: &ClassUnicode, written: &Ast) -> Result<Ast, Box<Error>> {
+        let span = *written.span();
+        let is_unchanged = self.translate(written)? == *folded;
+        let class = if is_unchanged { written.clone() } else { list_ranges(folded, span) };
+
+        let flags = [ast::FlagsItemKind::Negation, ast::FlagsItemKind::Flag(Flag::CaseInsensitive)];
+        let items = flags.map(|kind| ast::FlagsItem { span, kind }).into();
+        let kind = ast::GroupKind::NonCapturing(ast::Flags { span, items });
+        Ok(Ast::group(ast::Group { span, kind, ast: Box::new(class) }))
     }
 
     fn set_flags(&mut self, flags: &ast::Flags) {
@@ -161,19 +174,15 @@ fn characters_of(class: Hir) -> ClassUnicode {
     }
 }
 
-/// Builds the tree of `(?-i:[…])` with the ranges of a class.
-fn case_sensitive(class: &ClassUnicode, span: ast::Span) -> Ast {
+/// Builds the tree of `[…]` with the ranges of a class.
+fn list_ranges(class: &ClassUnicode, span: ast::Span) -> Ast {
     let literal = |c| ast::Literal { span, kind: ast::LiteralKind::Verbatim, c };
     let range = |range: &ClassUnicodeRange| {
         let start = literal(range.start());
         ClassSetItem::Range(ast::ClassSetRange { span, start, end: literal(range.end()) })
     };
     let union = ast::ClassSetUnion { span, items: class.iter().map(range).collect() };
-
-    let flags = [ast::FlagsItemKind::Negation, ast::FlagsItemKind::Flag(Flag::CaseInsensitive)];
-    let items = flags.map(|kind| ast::FlagsItem { span, kind }).into();
-    let kind = ast::GroupKind::NonCapturing(ast::Flags { span, items });
-    Ast::group(ast::Group { span, kind, ast: Box::new(in_brackets(ClassSetItem::Union(union))) })
+    in_brackets(ClassSetItem::Union(union))
 }
 
 fn in_brackets(item: ClassSetItem) -> Ast {
@@ -270,5 +279,15 @@ mod tests {
         for text in [r"(?i:\p{Any})", r"(?i:[\s\S])", r"(?i:[\x00-\u{10FFFF}])"] {
             assert_eq!(folded(text).to_string(), "(?i:(?-i:[\0-\u{10FFFF}]))", "{text}");
         }
+    }
+
+    #[test]
+    fn class_without_new_cases_is_not_expanded() {
+        let text = r"(?i)[\W]";
+        let mut tree = ast::parse::Parser::new().parse(text).unwrap();
+
+        fold_classes(text, &mut tree, true).unwrap();
+
+        assert_eq!(tree.to_string(), r"(?i)(?-i:[\W])");
     }
 }
