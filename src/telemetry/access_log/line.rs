@@ -217,6 +217,16 @@ pub(crate) fn write(
     // Write the size and the timings, and end the line.
     line.extend_from_slice(b",\"bytes\":");
     number(record.sent, line);
+    write_timings(record, line);
+    line.extend_from_slice(if record.outcome.is_complete() && !record.is_cut_off {
+        b",\"complete\":true}\n".as_slice()
+    } else {
+        b",\"complete\":false}\n"
+    });
+}
+
+#[inline]
+fn write_timings(record: &RequestRecord, line: &mut Vec<u8>) {
     line.extend_from_slice(b",\"duration_ms\":");
     json_text::millis(record.duration, line);
     line.extend_from_slice(b",\"overhead_ms\":");
@@ -228,11 +238,6 @@ pub(crate) fn write(
         line.extend_from_slice(b",\"connect_ms\":");
         json_text::millis(connecting, line);
     }
-    line.extend_from_slice(if record.outcome.is_complete() && !record.is_cut_off {
-        b",\"complete\":true}\n".as_slice()
-    } else {
-        b",\"complete\":false}\n"
-    });
 }
 
 /// Writes the fields that only some requests have.

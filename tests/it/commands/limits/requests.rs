@@ -145,7 +145,7 @@ fn upload(sandbox: &Sandbox, bytes: usize) -> Outcome {
     let padding = CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 32473, 1], vec![0; bytes]);
     let mut parameters = CertificateParams::new(["a.test".to_owned()]).unwrap();
     parameters.custom_extensions.push(padding);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = parameters.self_signed(&key).unwrap();
 
     sandbox.write("a.pem", &(certificate.pem() + &key.serialize_pem()));
