@@ -24,7 +24,7 @@ use tradewind_proxy::transport::stalls::Stalls;
 use tradewind_proxy::upstream::idle_budget::MaxIdle;
 use tradewind_telemetry::clock::Clock;
 
-use super::memory_pressure::MemoryPressure;
+use super::memory_pressure::{MemoryPressure, REFUSE_PERCENT};
 
 /// The limits that the operator has set. `None` derives a limit from the machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -171,6 +171,7 @@ async fn watch(
             if shedding.is_replaced.load(Relaxed) {
                 stalls.make_room_for_successor(used, limit);
             }
+            shedding.set_memory(used, limit / 100 * REFUSE_PERCENT);
             pressure.update(used, limit, clock.now())
         });
 

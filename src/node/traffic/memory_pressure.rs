@@ -57,7 +57,7 @@ impl MemoryPressure {
 }
 
 /// Percent of the limit above which requests are refused.
-const REFUSE_PERCENT: u64 = 90;
+pub(super) const REFUSE_PERCENT: u64 = 90;
 /// Percent of the limit at which requests are accepted again.
 const ACCEPT_PERCENT: u64 = 85;
 /// Percent of the limit above which requests are refused even if that frees nothing: the rest is

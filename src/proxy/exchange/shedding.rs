@@ -5,8 +5,8 @@
 //! memory monitor writes it.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
 use tokio::sync::Notify;
 use tradewind_telemetry::gauge::Gauge;
@@ -21,7 +21,9 @@ use crate::transport::stalls::Stalls;
 pub struct Shedding {
     most_requests: i64,
     /// The number of requests in flight up to which no shares are counted.
-    uncounted_requests: i64,
+    uncounted_requests: AtomicI64,
+    /// How many more requests fit into the memory.
+    requests_in_free_memory: AtomicUsize,
     memory_is_short: AtomicBool,
     /// Notified when file descriptors run short: idle connections to targets are closed.
     pub(crate) room: Arc<Notify>,
@@ -41,7 +43,8 @@ impl Shedding {
     pub fn beyond(requests: u32, buffers: Buffers) -> Shedding {
         Shedding {
             most_requests: i64::from(requests),
-            uncounted_requests: Share::uncounted(requests as usize) as i64,
+            uncounted_requests: AtomicI64::new(Share::uncounted(requests as usize) as i64),
+            requests_in_free_memory: AtomicUsize::new(usize::MAX),
             memory_is_short: AtomicBool::new(false),
             room: Arc::default(),
             stalls: Arc::default(),
@@ -56,15 +59,28 @@ impl Shedding {
         self.memory_is_short.swap(short, Relaxed) != short
     }
 
+    /// Records that the process uses `used` bytes, and refuses all requests above `most`. The memory in
+    /// between is shared among rules, because it usually runs out long before `--max-requests`.
+    pub fn set_memory(&self, used: u64, most: u64) {
+        let is_counted = used > most / 2;
+        let uncounted = if is_counted { 0 } else { Share::uncounted(self.most_requests as usize) };
+        self.uncounted_requests.store(uncounted as i64, Relaxed);
+
+        let free = most.saturating_sub(used).max(most / MIN_FREE_MEMORY_DIVISOR);
+        self.requests_in_free_memory
+            .store(usize::try_from(free / REQUEST_BYTES).unwrap_or(usize::MAX), Relaxed);
+    }
+
     /// Whether so many requests are in flight that each rule's share of them is counted.
     #[inline]
     pub(crate) fn counts_shares(&self, under_way: &Gauge) -> bool {
-        under_way.exceeds(self.uncounted_requests)
+        under_way.exceeds(self.uncounted_requests.load(Relaxed))
     }
 
     /// How many more requests the node may take.
     pub(crate) fn remaining_requests(&self, under_way: &Gauge) -> usize {
-        usize::try_from(self.most_requests - under_way.get()).unwrap_or(0)
+        let by_count = usize::try_from(self.most_requests - under_way.get()).unwrap_or(0);
+        by_count.min(self.requests_in_free_memory.load(Relaxed))
     }
 
     /// Whether a new request must be refused. `under_way` already includes the request. At the
@@ -90,3 +106,9 @@ impl Default for Shedding {
 
 /// The default limit for requests in flight. At about 10 KiB each, they take a gigabyte.
 pub const DEFAULT_MAX_REQUESTS: u32 = 100_000;
+
+/// The memory to set aside for a request with both its connections, and a copy of a small body.
+const REQUEST_BYTES: u64 = 64 << 10;
+/// The part of the memory that always counts as free. If something other than requests fills the
+/// memory, a rule can still hold requests worth an eighth of it.
+const MIN_FREE_MEMORY_DIVISOR: u64 = 64;

@@ -187,3 +187,23 @@ fn max_in_flight_counts_wait_for_auth_service() {
     assert_eq!(status(&refusal), 503, "{refusal}");
     assert!(refusal.contains("error=http_request_denied"), "{refusal}");
 }
+
+#[test]
+fn hanging_target_leaves_memory_for_other_rules() {
+    const MOST: u64 = 16 << 20;
+    // With no free memory, a 64th of it still counts as free: four requests.
+    for (used, most_waiting) in [(MOST - (512 << 10), 72), (2 * MOST, 40)] {
+        let hanging = Origin::start(silent);
+        let healthy = Origin::start(ok);
+        let shedding = Arc::new(Shedding::default());
+        shedding.set_memory(used, MOST);
+        let mut proxy =
+            TestProxy::set_up(forward(&[healthy.address]), Setup { shedding, ..Setup::default() });
+        put(&mut proxy, "hanging", &hanging, json!({}));
+
+        let (waiting, refusal) = fill(&proxy, "hanging", &hanging);
+
+        assert_eq!((waiting.len(), status(&refusal)), (most_waiting, 503));
+        assert_eq!(status(&proxy.get()), 200);
+    }
+}
