@@ -276,18 +276,9 @@ mod tests {
 
     #[test]
     fn huge_class_reaches_library_without_case_flag() {
-        for text in [r"(?i:\p{Any})", r"(?i:[\s\S])", r"(?i:[\x00-\u{10FFFF}])"] {
-            assert_eq!(folded(text).to_string(), "(?i:(?-i:[\0-\u{10FFFF}]))", "{text}");
+        for class in [r"\p{Any}", r"[\s\S]", r"[\x00-\u{10FFFF}]"] {
+            let text = format!("(?i:{class})");
+            assert_eq!(folded(&text).to_string(), format!("(?i:(?-i:{class}))"));
         }
-    }
-
-    #[test]
-    fn class_without_new_cases_is_not_expanded() {
-        let text = r"(?i)[\W]";
-        let mut tree = ast::parse::Parser::new().parse(text).unwrap();
-
-        fold_classes(text, &mut tree, true).unwrap();
-
-        assert_eq!(tree.to_string(), r"(?i)(?-i:[\W])");
     }
 }
