@@ -276,7 +276,7 @@ fn kib(text: &str, name: &str) -> Option<u64> {
 /// Descriptors reserved for the control plane: peers, streams and files.
 const RESERVED_DESCRIPTORS: usize = 512;
 /// The default limit on idle target connections grows by this much per thread on a node with very
-/// many threads. Threads share no connections, so each needs its own for every busy target.
+/// many threads. Each thread needs its own connections to every busy target.
 const IDLE_CONNECTIONS_PER_THREAD: usize = 256;
 /// Pipes for splicing, over all threads: half of what Linux allows a user by default
 /// (`fs.pipe-user-pages-soft`).
