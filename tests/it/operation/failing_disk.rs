@@ -19,7 +19,11 @@ fn assert_not_stored(line: &str) {
 fn unstored_silence_is_error_for_command_and_dashboard() {
     let mut fleet = Fleet::prepare(0, None);
     fleet.start_orchestrator();
-    fs::create_dir(fleet.orchestrator_data().join("problems.json.new")).unwrap();
+    let obstacle = fleet.orchestrator_data().join("problems.json.new");
+    eventually(DEADLINE, "the orchestrator has started", || {
+        http(fleet.http, "GET", "/readyz", None).filter(|it| it.status == 200)?;
+        fs::create_dir(&obstacle).ok()
+    });
 
     assert_not_stored(&format!("silence add clock -m known --orchestrator {}", fleet.url()));
     let removal = "/v1/silences?scope=problem&name=clock&durationMs=0";
