@@ -270,6 +270,14 @@ mod tests {
     }
 
     #[test]
+    fn null_tag_drops_block_scalar() {
+        for header in ["!!null |", "!null >", "!!null |-"] {
+            let text = format!("a:\n  b: {header}\n    one\n\n    two\n  c: 1\n");
+            assert_eq!(documents(&text), [json!({ "a": { "b": null, "c": 1 } })], "{text}");
+        }
+    }
+
+    #[test]
     fn many_rules_may_share_one_anchor() {
         let text = format!("- &base {{ a: 1 }}\n{}", "- { <<: *base }\n".repeat(10_001));
 

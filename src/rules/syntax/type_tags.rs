@@ -18,7 +18,7 @@ pub(crate) fn with_standard_tags(text: &str) -> Cow<'_, str> {
     let events = Parser::new_from_str(text).map_while(Result::ok);
     let mut rewritten = String::with_capacity(text.len());
     let mut copied = 0;
-    for (place, new) in events.flat_map(|(event, span)| edits(&event, span)).flatten() {
+    for (place, new) in events.flat_map(|(event, span)| edits(text, &event, span)).flatten() {
         rewritten.extend([&text[copied..place.start], new]);
         copied = place.end;
     }
@@ -26,7 +26,7 @@ pub(crate) fn with_standard_tags(text: &str) -> Cow<'_, str> {
 }
 
 /// The replacements for the tag of a scalar and for its value.
-fn edits(event: &Event<'_>, span: Span) -> [Option<(Range<usize>, &'static str)>; 2] {
+fn edits(text: &str, event: &Event<'_>, span: Span) -> [Option<(Range<usize>, &'static str)>; 2] {
     let (Some(tag), Some((value, style))) = (event.tag(), event.scalar()) else {
         return [None, None];
     };
@@ -35,11 +35,15 @@ fn edits(event: &Event<'_>, span: Span) -> [Option<(Range<usize>, &'static str)>
     let lacks_mark = tag.handle() == "!" && TYPE_TAGS.contains(&written.as_str());
     let is_null = tag.is_yaml_core_schema_tag("null") || lacks_mark && written == "!null";
     let is_block = matches!(style, ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. });
-    let drops_value = is_null && !is_block && !value.is_empty();
+    let drops_value = is_null && !value.is_empty();
 
     let tag_start = span.tag_start.and_then(|start| start.byte_offset());
     [
         lacks_mark.then_some(tag_start).flatten().map(|start| (start..start, "!")),
-        drops_value.then(|| span.byte_range()).flatten().map(|place| (place, "~")),
+        drops_value.then(|| span.byte_range()).flatten().map(|place| {
+            // A block scalar keeps its header and its last line break, and becomes empty.
+            let end = place.start + text[place.clone()].trim_end().len();
+            (place.start..end, if is_block { "" } else { "~" })
+        }),
     ]
 }
