@@ -5,7 +5,7 @@
 //! with requests of one kind, `comparison` against other proxies, `mixed` with real traffic,
 //! `localities` between regions of several pods, `groups` with many quiet rules, `changes` after
 //! deployments and stalls, and `pods`, `regions`, `zones` and `hangs` with random workloads.
-//! `sweep` compares with an oracle.
+//! `oracle` compares with the best possible choices.
 
 mod changes;
 mod comparison;
@@ -15,11 +15,11 @@ mod hangs;
 mod localities;
 mod mixed;
 mod node;
+mod oracle;
 mod pods;
 mod regions;
 mod simulation;
 mod steering;
-mod sweep;
 mod target;
 mod traffic;
 mod zones;

@@ -99,7 +99,7 @@ impl Traffic {
 }
 
 impl Service {
-    fn draw(self, rng: &mut ChaCha8Rng) -> f64 {
+    pub fn draw(self, rng: &mut ChaCha8Rng) -> f64 {
         match self {
             Service::LogNormal { mean, sigma } => {
                 let [a, b] = [(); 2].map(|()| rng.random_range(1e-9..1.0f64));

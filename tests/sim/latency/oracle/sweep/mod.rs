@@ -1,16 +1,12 @@
-//! Compares the latency policy with an oracle that knows the speed and the queue of every target.
-//!
-//! The *regret* is the share by which the policy's mean latency exceeds the oracle's, with the same
-//! requests. The oracle minimises the time of each single request, so a policy can beat it where
-//! workers are scarce. Nothing fails or hangs here, and connections open at once.
+//! Pods of different speeds, in one rule or in many. Connections open at once.
 
-mod node;
-mod simulation;
+mod clients;
 mod situations;
 
-use self::simulation::{Policy, Simulation};
 use self::situations::Situation;
-use super::findings::seeds;
+use super::world::Policy;
+use super::{mean_ms, mean_regret};
+use crate::latency::findings::seeds;
 
 /// The requests per second of each node and rule, with the highest regret that `guarantees.md` allows.
 const PROMISED_REGRETS: [(f64, f64); 6] =
@@ -19,9 +15,8 @@ const PROMISED_REGRETS: [(f64, f64); 6] =
 /// The regret of one situation with this many nodes, over `runs` seeds.
 fn regret_with(situation: &Situation, rate: f64, nodes: usize, runs: usize) -> f64 {
     let [ours, ideal] = [Policy::Latency, Policy::Oracle].map(|policy| {
-        let run = |seed| Simulation::run(situation, policy, rate, nodes, seed);
-        let times: Vec<f64> = seeds().take(runs).flat_map(run).collect();
-        times.iter().sum::<f64>() / times.len() as f64
+        let run = |seed| situation.run(policy, rate, nodes, seed);
+        mean_ms(&Vec::from_iter(seeds().take(runs).flat_map(run)))
     });
     ours / ideal - 1.0
 }
@@ -37,14 +32,14 @@ fn regret(situation: &Situation, rate: f64) -> f64 {
 fn nightly_mean_latency_is_close_to_oracle_at_every_rate() {
     let mut misses = Vec::new();
     for (rate, promised) in PROMISED_REGRETS {
-        let mut logarithms = Vec::new();
+        let mut regrets = Vec::new();
         for situation in situations::all().iter().filter(|it| it.rules == 1 || rate <= 1.0) {
             let regret = regret(situation, rate);
             println!("{rate}/s, {}: {:.0} %", situation.name, 100.0 * regret);
-            logarithms.push(regret.ln_1p());
+            regrets.push(regret);
         }
 
-        let regret = (logarithms.iter().sum::<f64>() / logarithms.len() as f64).exp_m1();
+        let regret = mean_regret(regrets.into_iter());
         println!("{rate}/s, geometric mean: {:.1} %", 100.0 * regret);
         // The promise is in whole percents, and other seeds change the result by a few tenths.
         misses.extend((regret >= promised + 0.005).then_some((rate, regret)));

@@ -1,4 +1,4 @@
-//! A node of the sweep: the real balancer, with rules that all have the same targets.
+//! A node: the real balancer, with rules that all have the same targets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,29 +10,48 @@ use tradewind_balancer::{RuleGroup, Selector, Shortlist, TargetCell};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 
-use super::situations::{Machine, Situation};
+use super::other_proxies::Record;
+use super::world::{Pod, Setup};
 
 pub struct Node {
     pub cells: Vec<TargetCell>,
     pub rules: Vec<(Selector, Shortlist)>,
     group: Arc<RuleGroup>,
     pub requests: usize,
+    pub records: Vec<Record>,
+    idle_connections: Vec<u32>,
 }
 
 impl Node {
-    pub fn new(situation: &Situation) -> Node {
-        let cell = |machine: &Machine| {
-            let is_hinted = situation.has_hints && machine.region > 0;
+    pub fn new(setup: &Setup, rules: usize) -> Node {
+        let cell = |pod: &Pod| {
+            let is_hinted = !setup.lacks_hints && pod.region > 0;
             let cell = TargetCell::new(is_hinted.then_some(Duration::from_millis(250)));
-            cell.set_region(machine.region as u32 + 1);
+            cell.set_region(pod.region as u32 + 1);
             cell
         };
         Node {
-            cells: situation.machines.iter().map(cell).collect(),
-            rules: (0..=situation.rules).map(|_| Default::default()).collect(),
+            cells: setup.pods.iter().map(cell).collect(),
+            rules: (0..rules).map(|_| Default::default()).collect(),
             group: Arc::default(),
             requests: 0,
+            records: vec![Record::default(); setup.pods.len()],
+            idle_connections: vec![0; setup.pods.len()],
         }
+    }
+
+    /// Counts a request to a pod, and returns whether it needs a new connection.
+    pub fn take_connection(&mut self, pod: usize) -> bool {
+        self.requests += 1;
+        self.records[pod].open += 1;
+        let idle = self.idle_connections[pod];
+        self.idle_connections[pod] = idle.saturating_sub(1);
+        idle == 0
+    }
+
+    pub fn return_connection(&mut self, pod: usize) {
+        self.records[pod].open -= 1;
+        self.idle_connections[pod] += 1;
     }
 
     /// Imports the measurements of a node in the same zone, for the targets that have none.
