@@ -68,6 +68,8 @@ pub struct Attempt {
     pub(crate) client: Option<AffectedClient>,
     /// Whether the attempt is sampled for the rule's distribution of service times.
     is_measured: bool,
+    /// Whether the attempt tests an avoided target.
+    is_exploration: bool,
     /// Whether another attempt answered the request first. If so, this attempt's time is recorded
     /// for its target, but is left out of the rule's usual response times.
     has_lost: bool,
@@ -184,7 +186,8 @@ impl TargetCell {
             locality.requests.add(now);
             self.address.requests.add(now);
             attempt.locality = Some(locality.location);
-            attempt.is_measured |= self.address.slowness.awaits_test();
+            attempt.is_exploration = self.address.is_exploration(now);
+            attempt.is_measured |= attempt.is_exploration || self.address.slowness.awaits_test();
             self.add_to_history(&mut attempt, locality, selector);
         }
 

@@ -6,15 +6,19 @@
 //! - `distance` measures the round trip to a target.
 //! - `durations` holds the distribution of a rule's service times.
 //! - `locality` keeps a `history` of recent requests, from which `fit` predicts the service time.
+//!   After a `change`, it uses only the newer ones.
 //! - `slowness` compares the speed of a target with that of the others in its locality.
+//! - `earned` decides for how long an avoided locality is explored.
 //! - `errors` tracks the recent error rate.
 //! - `cost` combines these values into the number by which localities are compared.
 
 use std::time::Duration;
 
+mod change;
 mod cost;
 pub(super) mod distance;
 pub(crate) mod durations;
+pub(super) mod earned;
 pub(super) mod errors;
 pub(super) mod fit;
 pub(super) mod history;

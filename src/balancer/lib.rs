@@ -61,6 +61,7 @@
 //!   the request. Time that is due to load has a surcharge, because a request delays the requests
 //!   behind it. Errors cost extra, and each nearer locality adds 15 % of the service time.
 //! - **Exploration.** A rule sends 0.5 % to 4 % of its requests to avoided localities and targets.
+//!   Each exploration that beats the locality in use pays for two more (`estimate/earned.rs`).
 //!   If a slow locality responds much faster than its window predicts, its history is cleared.
 //!
 //! A slow locality thus has a high line, and an overloaded locality has a steep line. If a shared

@@ -75,8 +75,8 @@ impl TargetCell {
         let (in_flight, overdue) = (self.concurrency(rule), self.overdue_at(attempt));
         let add = |locality: &Locality, of: &Selector, member: u16| {
             let is_due = locality.history.newest.claim(of.by_latency().interval_ms(), now);
-            let has_turn = member == 0 || rule.may_add_to(of, locality, now);
-            (is_due && is_typical && has_turn).then(|| {
+            let may_add = member == 0 || rule.may_add_to(of, now);
+            (is_due && is_typical && may_add).then(|| {
                 of.by_latency().stall.expect_answer(overdue);
                 locality.history.add(in_flight, member, now)
             })
@@ -112,24 +112,12 @@ impl TargetCell {
             return;
         }
 
-        let hang = self.hang_in(locality, now);
-        let ejected = self.healths().find(|health| health.ejection.is_half_open(now));
         if let Some(locality) = locality {
-            let out_since = hang.or(ejected.map(|health| health.last_error.load()));
-            if out_since.is_some_and(|since| locality.worked.load() < since) {
-                // The whole locality has recovered from an outage, so its samples are obsolete.
-                locality.forget(of.begun);
-            }
             locality.worked.advance(of.begun);
         }
 
         for health in self.healths() {
             health.worked.advance(of.begun);
-        }
-
-        if hang.is_some() && self.address.is_exploration(of.begun) {
-            // Grant an extra exploration, because other hanging targets may have recovered too.
-            rule.add_to_budget(1.0);
         }
     }
 
@@ -172,7 +160,16 @@ impl TargetCell {
                 locality.forget(attempt.begun);
             }
 
-            if is_measured && is_typical && !locality.history.is_obsolete(attempt.begun) {
+            if is_measured && attempt.is_exploration {
+                let median_ms = locality.fit(rule.by_latency(), rule.memory_ms(), now).median;
+                locality.earned.judge(attempt.begun, service_ms, median_ms, rule.total_durations());
+            }
+
+            // A farther locality is compared with the usual times, so it must not change them before
+            // it is in use. A young rule would otherwise blur the difference.
+            let is_long_shot = attempt.is_exploration && locality.earned.is_farther();
+            let is_usual = is_typical && !is_long_shot;
+            if is_measured && is_usual && !locality.history.is_obsolete(attempt.begun) {
                 locality.sample_for_rule(service_ms, rule.by_latency(), now);
             }
         };

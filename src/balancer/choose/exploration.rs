@@ -1,6 +1,8 @@
 //! Sends a few requests to avoided localities and targets, which may be better than their
 //! estimates.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use rand::Rng;
 
 use super::by_latency::Cheapest;
@@ -11,6 +13,7 @@ use super::fitness::Fitness;
 use super::localities::{Localities, LocalityOffer};
 use crate::estimate::Estimate;
 use crate::estimate::distance::is_nearby;
+use crate::estimate::earned::SAMPLES_TO_JUDGE;
 use crate::estimate::locality::Locality;
 use crate::estimate::shared::SharedMoment;
 use crate::state::selector::{QUIET_INTERVAL_MS, Selector};
@@ -21,15 +24,32 @@ impl Localities<'_> {
     pub(super) fn explore(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
         let Eligible { candidates, now, .. } = *self.eligible;
         let index = self
-            .promising_target(cheapest, rng)
+            .winner(cheapest)
+            .or_else(|| self.promising_target(cheapest, rng))
             .or_else(|| self.target_to_warm_up(cheapest))
             .or_else(|| self.long_shot(cheapest));
         let Some(index) = index else { return self.slow_target(cheapest, rng) };
 
         let offer = self.offers.iter().find(|offer| offer.target == index);
+        if let Some(offer) = offer {
+            for (_, locality) in self.payers(offer) {
+                locality.earned.begin(cheapest.net - offer.estimate.net);
+            }
+        }
+
         let cell = candidates[index].cell;
         cell.explore(&offer.map_or_else(|| cell.own_estimate(now), |it| it.estimate), now);
         Some(index)
+    }
+
+    /// Chooses a locality that has earned another exploration by winning earlier ones.
+    fn winner(&self, cheapest: &Cheapest) -> Option<usize> {
+        let has_earned = |offer: &&LocalityOffer| {
+            !offer.is_faulty()
+                && cheapest.would_use(&offer.estimate, BEST_CASE_FRACTION)
+                && self.source(offer).1.earned.claim(self.eligible.now)
+        };
+        self.unused(cheapest).find(has_earned).map(|offer| offer.target)
     }
 
     fn unused(&self, cheapest: &Cheapest) -> impl Iterator<Item = &LocalityOffer> + Clone {
@@ -118,10 +138,15 @@ impl Localities<'_> {
                 && !cheapest.would_use(&offer.estimate, 1.0)
         };
 
-        let offer = self.unused(cheapest).filter(could_win).find(|offer| {
+        let mut possible = self.unused(cheapest).filter(could_win);
+        if let Some(offer) = possible.clone().find(|offer| self.claim_early_shot(offer, cheapest)) {
+            return Some(offer.target);
+        }
+
+        let offer = possible.find(|offer| {
             has_full_budget(self.source(offer).0)
                 && self.payers(offer).any(|(rule, locality)| {
-                    offer.estimate.net - cheapest.net < self.time_to_beat(rule)
+                    offer.estimate.net - cheapest.net < rule.mean_ms()
                         && self.is_long_shot_due(rule, locality)
                 })
         })?;
@@ -129,7 +154,7 @@ impl Localities<'_> {
         for (rule, locality) in self.payers(offer) {
             rule.add_to_budget(-1.0);
             // Back off only while the locality shows no sign of being better.
-            if !locality.may_be_fastest(self.time_to_beat(rule)) {
+            if !locality.may_be_fastest(rule.mean_ms()) {
                 let backoff_ms = 3.0 * locality.backoff_ms.load();
                 locality.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
             }
@@ -137,13 +162,21 @@ impl Localities<'_> {
         Some(offer.target)
     }
 
-    /// The service time that a long shot of `payer` must be able to beat. A group uses its median,
-    /// because its members differ in their shares of slow requests.
-    fn time_to_beat(&self, payer: &Selector) -> f64 {
-        if std::ptr::eq(payer, self.selector) {
-            return payer.mean_ms();
+    /// Pays for one of the first long shots at a locality. They do not wait for a full budget, if the
+    /// extra round trip is short compared with the rule's requests.
+    fn claim_early_shot(&self, offer: &LocalityOffer, cheapest: &Cheapest) -> bool {
+        let (rule, locality) = self.source(offer);
+        let durations = rule.total_durations();
+        let shots = locality.early_shots.load(Relaxed);
+
+        let is_claimed = shots < EARLY_SHOTS.min(durations.samples() / SAMPLES_TO_JUDGE)
+            && 2.0 * (offer.estimate.net - cheapest.net) < durations.profile.load().median()
+            && rule.spend(0.0);
+        if is_claimed {
+            locality.early_shots.store(shots + 1, Relaxed);
+            locality.backoff_ms.store(locality.backoff_ms.load().max(MIN_BACKOFF_MS));
         }
-        payer.total_durations().profile.load().median().min(payer.mean_ms())
+        is_claimed
     }
 
     /// Returns the `source` of an offer, followed by this rule if the source is its group.
@@ -161,7 +194,7 @@ impl Localities<'_> {
         let pause_ms = stretch * locality.backoff_ms.load();
         let has_waited = locality.history.newest.age_ms(self.eligible.now) >= pause_ms;
 
-        (has_waited || locality.may_be_fastest(self.time_to_beat(rule)))
+        (has_waited || locality.may_be_fastest(rule.mean_ms()))
             && self.is_locality_due(rule, locality, MAX_PAUSE_MS)
             && has_full_budget(rule)
     }
@@ -214,6 +247,9 @@ const MAX_PAUSE_MS: f64 = 2_000.0;
 const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
 /// The best case for an unknown locality: its service time as a fraction of the rule's mean.
 const BEST_CASE_FRACTION: f64 = 0.25;
+/// How many long shots at a locality need no full budget. Each follows `SAMPLES_TO_JUDGE` samples. One
+/// is too few, because a faster locality often loses a single comparison.
+const EARLY_SHOTS: u32 = 2;
 /// The first pause between explorations of a locality that shows no sign of being better. The pause
 /// triples each time, up to `MAX_BACKOFF_MS`.
 const MIN_BACKOFF_MS: f64 = 10_000.0;

@@ -33,8 +33,7 @@ pub(crate) struct LocalityOffer {
     pub(crate) estimate: Estimate,
     pub(crate) cost: f64,
     /// Whether the locality takes requests beyond its slow start limit, because that limit is only
-    /// due to a quiet rule's lack of traffic. A page's requests would otherwise spill over to a far
-    /// region.
+    /// due to a lack of traffic. A page's requests would otherwise spill over to a far region.
     pub(super) takes_burst: bool,
     /// The locality's record in the rule's group, unless the rule has evidence of its own.
     pub(super) of_group: Option<Arc<Locality>>,
@@ -127,10 +126,10 @@ impl<'a> Localities<'a> {
         self.offers[at].target = target;
         self.offers[at].estimate = estimate;
 
-        // Without a profile, a hang would go unnoticed.
+        // Without a profile, a hang would go unnoticed, so only the very first burst is trusted.
+        let is_first = || self.offers[at].locality.created.age_ms(self.eligible.now) < BURST_MS;
         self.offers[at].takes_burst = self.offers[at].fitness == Fitness::Full
-            && self.selector.is_quiet()
-            && self.selector.profile().is_known()
+            && (self.selector.profile().is_known() || is_first())
             && !self.eligible.candidates[target].cell.was_unhealthy(self.eligible.now);
 
         let is_unusual = differs(estimate.service, estimate.usual);
@@ -288,6 +287,8 @@ impl TargetCell {
     }
 }
 
+/// The requests of one page view arrive within this time.
+const BURST_MS: f64 = 25.0;
 /// A locality is not penalised for up to twice the failure rate of the best locality, plus this
 /// margin.
 const TOLERATED_FAILURES: f64 = 0.03;

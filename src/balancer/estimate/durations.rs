@@ -126,6 +126,15 @@ impl Durations {
         self.moments[0].load()
     }
 
+    pub(crate) fn samples(&self) -> u32 {
+        self.total.load(Relaxed)
+    }
+
+    /// Whether the rule is young or quiet, so that a dozen samples change its distribution.
+    pub(super) fn has_few_samples(&self) -> bool {
+        self.samples() <= MIN_SAMPLES
+    }
+
     pub(crate) fn variance(&self) -> f64 {
         (self.moments[1].load() - self.mean().powi(2)).max(0.0)
     }
@@ -187,7 +196,7 @@ impl Durations {
         self.total.store(total, Relaxed);
     }
 
-    fn quantile(&self, share: f64) -> f64 {
+    pub(super) fn quantile(&self, share: f64) -> f64 {
         let counts = self.counts();
         let mut left = share * counts.iter().sum::<f64>();
         let mut bucket = 0;

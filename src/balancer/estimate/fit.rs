@@ -49,10 +49,6 @@ impl Fit {
         let usual = rule.mean();
         let median = rule.profile.load().median();
 
-        // Without evidence, a locality is as fast as the best other one. The rule's mean is higher
-        // for a while after all localities were slow, and would keep traffic where it happens to be.
-        let assumed = usual.min(elsewhere);
-
         // Leave out recent requests. Only the short ones have ended, which would bias the fit.
         let watched_ms = usual.max(before.level);
         let is_old = |it: &LatencySample| it.age_ms >= watched_ms;
@@ -65,7 +61,7 @@ impl Fit {
             |it: &LatencySample| counts_all || it.ms < it.age_ms && !rule.is_long_poll(it.ms);
         let mut samples: Vec<_> = samples.iter().filter(|it| is_old(it) && counts(it)).collect();
         if samples.is_empty() {
-            return Fit { level: assumed, ..Fit::default() };
+            return Fit { level: usual, ..Fit::default() };
         }
 
         let count = samples.len() as f64;
@@ -93,8 +89,7 @@ impl Fit {
         } else {
             0.0
         };
-        let level = discount_noise(
-            if has_changed { ratio * usual } else { assumed },
+        let level = discount_noise(ratio * usual,
             mean,
             standard_errors * standard_errors * (noise + lacking),
         );
@@ -165,37 +160,6 @@ fn regression_means(samples: &[&LatencySample]) -> [f64; 5] {
     means
 }
 
-/// Finds the run of newest samples that differs most from the rule's service times. Returns its
-/// length and its log-likelihood ratio, or zeros if no ratio exceeds `HINT_EVIDENCE`.
-///
-/// This is a one-sample log-rank test. It holds for any distribution, so a rule's usual mix of slow
-/// and fast requests is not mistaken for a change. It also accepts lower bounds, so a few
-/// unanswered requests can reveal a change.
-pub(super) fn since_change(newest_first: &[LatencySample], rule: &Durations) -> (usize, f64) {
-    let hazard = rule.hazard();
-    let mut ended = 0.0;
-    let mut expected = 0.0;
-    let mut strongest = HINT_EVIDENCE;
-    let mut found = (0, 0.0);
-
-    for (count, sample) in (1..).zip(newest_first) {
-        ended += f64::from(sample.is_exact);
-        expected += hazard(sample.ms);
-        let gap = expected - ended;
-
-        // Test a cheap upper bound of the log-likelihood ratio first, which avoids most logarithms.
-        if gap * gap / 2.0 > strongest * expected.min(ended) {
-            let evidence = gap + ended * (ended.max(1.0) / expected).ln();
-            if evidence > strongest {
-                strongest = evidence;
-                found = (count, evidence);
-            }
-        }
-    }
-
-    found
-}
-
 /// Measures how strongly service times rise with load, in standard errors.
 ///
 /// The slope of the regression alone does not prove a queue, which would delay every request. A few
@@ -231,17 +195,14 @@ fn discount_noise(assumed: f64, measured: f64, noise: f64) -> f64 {
     if gap * gap > noise.max(0.0) { measured - noise.max(0.0) / gap } else { assumed }
 }
 
-/// The log-likelihood ratio that hints at a change of a locality's service times.
-const HINT_EVIDENCE: f64 = 3.0;
-/// The log-likelihood ratio that proves a change of a locality's service times.
-pub(super) const CHANGE_EVIDENCE: f64 = 7.5;
 /// The number of standard errors by which a measured level or slope must differ from the assumed
 /// value to have any effect.
 const DOUBTED_ERRORS: f64 = 2.0;
 /// A slope must exceed this many standard errors to prove a queue.
 const PROVEN_ERRORS: f64 = 2.5;
-/// The value that `queue_evidence` must exceed to prove a queue.
-const QUEUE_EVIDENCE: f64 = 1.5;
+/// The value that `queue_evidence` must exceed to prove a queue. It is high because the test is
+/// repeated many times a second, and a false proof lasts.
+const QUEUE_EVIDENCE: f64 = 3.5;
 /// The delay that a request causes for others, as a multiple of its own wait in a queue. A quarter
 /// of this factor always applies, and the whole factor is added once the queue is statistically
 /// proven.

@@ -76,12 +76,6 @@ impl LocalityHistory {
         SampleIndex(at as u8)
     }
 
-    /// Whether the newest sample is from this member of a group.
-    pub(crate) fn is_newest_from(&self, member: u16) -> bool {
-        let at = self.added.load(Relaxed).wrapping_sub(1) % SLOTS;
-        self.slots.get().is_some_and(|slots| slots[at].member.load(Relaxed) == member)
-    }
-
     /// Whether the request that began at `begun` is older than the samples that were discarded.
     pub(crate) fn is_obsolete(&self, begun: Moment) -> bool {
         begun < self.forgotten.load()

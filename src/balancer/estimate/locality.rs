@@ -6,17 +6,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::sets::SetNumber;
 
+use super::change::Change;
 use super::distance::is_nearby;
 use super::durations::{Durations, TOLERANCE, sample_interval_ms};
+use super::earned::EarnedExplorations;
 use super::errors::RecentErrors;
-use super::fit::{CHANGE_EVIDENCE, FEW_SAMPLES, Fit, since_change};
+use super::fit::{FEW_SAMPLES, Fit};
 use super::history::{LatencySample, LocalityHistory};
 use super::shared::{DecayingCount, Float, SharedMoment};
 use super::silence::{RequestSilence, Stall};
@@ -61,6 +63,9 @@ pub(crate) struct Locality {
     pub(crate) worked: SharedMoment,
     /// The pause between explorations while the locality shows no sign of being better.
     pub(crate) backoff_ms: Float,
+    /// The long shots that have not waited for a full budget.
+    pub(crate) early_shots: AtomicU32,
+    pub(crate) earned: EarnedExplorations,
     /// Whether a deployment has replaced all targets that the last choice found here.
     pub(crate) has_only_new_targets: AtomicBool,
     /// For the locality of a group: until when a busy member's report that it is slow is valid, and
@@ -122,19 +127,17 @@ impl Locality {
         // Fit the line. If the service times have changed, use only the samples since the change.
         let elsewhere = self.best_other(rule).unwrap_or(usual);
         let fit_to = |samples: &[LatencySample]| {
-            let (count, evidence) = since_change(samples, &rule.durations);
-            let has_changed = evidence > CHANGE_EVIDENCE;
-            let newer = &samples[..if has_changed { count } else { samples.len() }];
-            (Fit::of((newer, has_changed), &rule.durations, elsewhere, &before), count, has_changed)
+            let change = Change::find(samples, &rule.durations);
+            let window = (change.window(samples), matches!(change, Change::Proven(_)));
+            (Fit::of(window, &rule.durations, elsewhere, &before), change)
         };
-        let (mut fit, mut count, mut has_changed) = fit_to(&samples);
+        let (mut fit, mut change) = fit_to(&samples);
 
         // In a group, a difference must remain without the member that contributes most to it.
         let difference = fit.level - usual;
-        let window = &samples[..if has_changed { count } else { samples.len() }];
-        if let Some(member) = main_contributor(window, usual, difference) {
+        if let Some(member) = main_contributor(change.window(&samples), usual, difference) {
             samples.retain(|sample| sample.member != member);
-            (fit, count, has_changed) = fit_to(&samples);
+            (fit, change) = fit_to(&samples);
             if (fit.level - usual) * difference < 0.0 {
                 fit.level = usual;
             }
@@ -144,11 +147,10 @@ impl Locality {
         // where only the short requests have ended so far.
         let is_settled = self.created.age_ms(now) > 20.0 * usual;
         fit.is_undecided = is_settled
-            && count > 0
-            && !has_changed
+            && change == Change::Suspected
             && !has_common_cause(fit.level, elsewhere, usual);
 
-        if has_changed
+        if let Change::Proven(count) = change
             && let Some(last) = samples.get(count)
             && has_common_cause(fit.level, elsewhere, usual)
         {
@@ -187,19 +189,18 @@ impl Locality {
 
     /// Adds a service time to the rule's distribution, which should describe the best locality.
     ///
-    /// The times of a clearly slower locality are ignored. If all localities are slow, the time is
-    /// added several times, so that the distribution adapts quickly.
+    /// The times of a clearly slower locality are ignored, unless all localities are slow.
     pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &LatencyState, now: Moment) {
         let Fit { level, is_undecided, .. } = **self.fit.load();
-        let weight = match self.best_other(rule) {
-            Some(other) if has_common_cause(level, other, rule.durations.mean()) => 6,
-            Some(other) if level > TOLERANCE * other => 0,
+        let is_usual = match self.best_other(rule) {
+            Some(other) if has_common_cause(level, other, rule.durations.mean()) => true,
+            Some(other) if level > TOLERANCE * other => false,
             // Skip the sample while a change is suspected. A rule with few samples would otherwise
             // accept the new times as usual before the change is proven.
-            _ => usize::from(!is_undecided),
+            _ => !is_undecided,
         };
 
-        for _ in 0..weight {
+        if is_usual {
             rule.durations.add(service_ms, now);
         }
     }
@@ -218,6 +219,7 @@ impl Locality {
     /// Discards the samples that began up to `begun`, because the locality has recovered.
     pub(crate) fn forget(&self, begun: Moment) {
         self.history.forgotten.store(begun);
+        self.earned.forgive();
         self.fitted.store(Moment::START);
     }
 }

@@ -18,10 +18,6 @@ pub(crate) struct Slowness {
     mean: Float,
     variance: Float,
     samples: AtomicU32,
-    /// The mean of the reference target at the time of the latest sample.
-    baseline: Float,
-    /// Whether a sample has arrived since `baseline` was set.
-    needs_baseline: AtomicBool,
     /// How far the mean was above that of the reference when they were last compared, or 0 if the
     /// target was not clearly slower.
     gap: Float,
@@ -81,7 +77,6 @@ impl Slowness {
         let samples = self.samples().saturating_add(1);
         self.samples.store(samples, Relaxed);
         self.passed_over.store(0, Relaxed);
-        self.needs_baseline.store(true, Relaxed);
 
         let deviation = sample - self.mean();
         self.variance.blend(deviation * deviation, 1.0 / f64::from(samples.min(RECENT_SAMPLES)));
@@ -105,20 +100,13 @@ impl Slowness {
 
     /// Compares the target with the `reference` of its locality, and returns whether it is clearly
     /// slower.
-    ///
-    /// Only the target's own samples widen the gap. After a period in which all targets were slow,
-    /// the first one to recover would otherwise keep all requests.
     pub(crate) fn compare(&self, reference: Option<&Slowness>) -> bool {
         let gap = reference.map_or(0.0, |reference| {
             if self.samples() == 0 && self.mean() == 0.0 {
                 // Start level with the reference, which may be far from the rules' medians.
                 self.mean.store(reference.mean().min(0.0));
             }
-            if self.needs_baseline.load(Relaxed) {
-                self.needs_baseline.store(false, Relaxed);
-                self.baseline.store(reference.mean());
-            }
-            let gap = self.mean() - reference.mean().max(self.baseline.load());
+            let gap = self.mean() - reference.mean();
 
             // Use the noise of the reference, because a slowdown raises a target's own variance.
             let noise = NOISE_DEVIATIONS * reference.variance.load().sqrt();

@@ -89,13 +89,11 @@ impl Selector {
         own > 0.0 && (common == 0.0 || own.max(common) <= MAX_SPREAD * own.min(common))
     }
 
-    /// Whether this rule may add the next sample to a `locality` of its `group`. Members take
-    /// turns, so that no rule has more than half of the samples.
-    pub(crate) fn may_add_to(&self, group: &Selector, locality: &Locality, now: Moment) -> bool {
+    /// Whether this rule may add samples to its `group`.
+    pub(crate) fn may_add_to(&self, group: &Selector, now: Moment) -> bool {
         // If the rules that have defined the group's times are gone, let others take over.
         let is_abandoned = || group.total_durations().added.age_ms(now) > group.memory_ms();
-        !locality.history.is_newest_from(self.member_number())
-            && (self.resembles(group) || group.mean_ms() > 0.0 && is_abandoned())
+        self.resembles(group) || group.mean_ms() > 0.0 && is_abandoned()
     }
 
     pub(crate) fn member_number(&self) -> u16 {
