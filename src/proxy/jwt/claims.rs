@@ -9,7 +9,7 @@ use tradewind_rules::identity_items::Items;
 const LEEWAY_SECONDS: f64 = 30.0;
 
 /// Checks the times, the issuer, the audience and the other claims. `now` is in seconds since 1970.
-pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), AuthFailure> {
+pub(crate) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), AuthFailure> {
     // Check the period of validity.
     #[allow(clippy::cast_precision_loss, reason = "seconds far below 2^52")]
     let now = now as f64;

@@ -12,7 +12,11 @@ use super::public_key::IssuerKey;
 
 /// The keys of an issuer.
 #[derive(Debug, Default)]
-pub struct KeySet(Vec<IssuerKey>);
+pub struct KeySet {
+    keys: Vec<IssuerKey>,
+    /// A hash of the document. Sets with the same hash verify the same tokens.
+    pub(crate) hash: [u8; 32],
+}
 
 /// Why a JWKS document contains no usable keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,12 +49,15 @@ impl KeySet {
         let listed = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
 
         let keys: Vec<IssuerKey> = listed.iter().filter_map(IssuerKey::read).collect();
-        if keys.is_empty() { Err(KeySetError::NoUsableKey) } else { Ok(KeySet(keys)) }
+        if keys.is_empty() {
+            return Err(KeySetError::NoUsableKey);
+        }
+        Ok(KeySet { keys, hash: blake3::hash(bytes).into() })
     }
 
     /// Whether a usable key has this `kid`. Always true if no key of the set has an id.
     pub fn has_key(&self, id: &str) -> bool {
-        let mut ids = self.0.iter().filter_map(|key| key.id.as_deref()).peekable();
+        let mut ids = self.keys.iter().filter_map(|key| key.id.as_deref()).peekable();
         ids.peek().is_none() || ids.any(|known| known == id)
     }
 
@@ -67,7 +74,8 @@ impl KeySet {
 
         let id = token.header["kid"].as_str();
         let has_id = |key: &IssuerKey| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
-        let mut keys = self.0.iter().filter(|key| has_id(key) && key.is_for(algorithm)).peekable();
+        let mut keys =
+            self.keys.iter().filter(|key| has_id(key) && key.is_for(algorithm)).peekable();
         if keys.peek().is_none() {
             let is_unknown = id.is_some_and(|id| !self.has_key(id));
             return Err(if is_unknown {

@@ -58,7 +58,7 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), L
                 basic::check(state, sources, settings, exchange).await.map_err(LocalReply::from)
             }
             AuthMethod::Token(settings) => {
-                jwt::check(sources, settings, exchange).await.map_err(LocalReply::from)
+                jwt::check(state, sources, settings, exchange).await.map_err(LocalReply::from)
             }
             AuthMethod::Forward(settings) => {
                 forward::check(state, sources, settings, exchange).await

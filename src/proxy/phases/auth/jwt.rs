@@ -1,6 +1,7 @@
 //! Authentication with a JWT (RFC 6750).
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::StatusCode;
 use http::header::HeaderValue;
@@ -11,21 +12,28 @@ use tradewind_rules::filters::{ActiveLimit, TokenAuth};
 use tradewind_rules::identity_items::Items;
 
 use super::identity::Identity;
+use super::results::AuthResult;
+use super::state::AuthState;
 use super::token_source;
 use crate::exchange::Exchange;
 use crate::jwt::claims;
-use crate::jwt::key_set::key_id;
+use crate::jwt::key_set::{KeySet, key_id};
 use crate::routes::auth_sources::RuleSources;
 use crate::transport::failure::RequestFailure;
+
+/// How long a verified token is remembered. This only frees memory, because its claims are checked
+/// on every request.
+const TOKEN_LIFETIME: Duration = Duration::from_mins(5);
 
 /// Verifies the token, and returns the headers for the claims that the rule copies. Their items go
 /// into the exchange.
 pub(super) async fn check(
+    state: &AuthState,
     sources: &RuleSources,
     settings: &TokenAuth,
     exchange: &mut Exchange,
 ) -> Result<Identity, RequestFailure> {
-    let claims = verify(sources, settings, exchange).await;
+    let claims = verify(state, sources, settings, exchange).await;
     let claims = claims.map_err(|reason| refuse(reason, exchange))?;
 
     let needs_items = exchange.filters().is_some_and(|filters| {
@@ -55,21 +63,68 @@ pub(super) async fn check(
 }
 
 /// Returns the claims of the request's token, if the rule accepts it.
+///
+/// A client repeats its token for minutes, so its signature is verified only once for each key set.
 async fn verify(
+    state: &AuthState,
     sources: &RuleSources,
     settings: &TokenAuth,
     exchange: &Exchange,
-) -> Result<Value, AuthFailure> {
+) -> Result<Arc<Value>, AuthFailure> {
+    let keys = sources.keys(&settings.keys, None).await.ok_or(AuthFailure::KeysUnavailable)?;
     let token = token_source::find(&settings.source, &exchange.parts.headers);
-    let token = token.map(String::from_utf8_lossy);
-
-    let key_id = token.as_deref().and_then(key_id);
-    let keys = sources.keys(&settings.keys, key_id.as_deref()).await;
-    let keys = keys.ok_or(AuthFailure::KeysUnavailable)?;
-
     let token = token.ok_or(AuthFailure::NoCredentials)?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    keys.claims(&token, settings, now)
+
+    let clock = exchange.worker.clock;
+    let cache_key = |keys: &KeySet| {
+        let mut digest = state.digest();
+        digest.add(&(&keys.hash, token));
+        digest.finish()
+    };
+    let mut key = cache_key(&keys);
+    if let Some(claims) = state.tokens.get(&key, clock.now()) {
+        claims::check(&claims, settings, seconds_since_1970())?;
+        return Ok(claims);
+    }
+
+    // The token may name a key that the issuer has just added.
+    let text = String::from_utf8_lossy(token);
+    let newest = sources.keys(&settings.keys, key_id(&text).as_deref()).await;
+    let newest = newest.ok_or(AuthFailure::KeysUnavailable)?;
+    if newest.hash != keys.hash {
+        key = cache_key(&newest);
+    }
+
+    let claims = Arc::new(newest.claims(&text, settings, seconds_since_1970())?);
+    state.tokens.insert(key, claims.clone(), clock.now(), TOKEN_LIFETIME);
+    Ok(claims)
+}
+
+fn seconds_since_1970() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+/// The claims of a verified token.
+impl AuthResult for Arc<Value> {
+    fn heap_bytes(&self) -> usize {
+        size_of::<Value>() + heap_bytes(self)
+    }
+}
+
+/// An upper bound of the memory that a JSON value has allocated.
+fn heap_bytes(value: &Value) -> usize {
+    match value {
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+        Value::String(text) => text.capacity(),
+        Value::Array(items) => {
+            items.capacity() * size_of::<Value>() + items.iter().map(heap_bytes).sum::<usize>()
+        }
+        Value::Object(fields) => {
+            // A node of the map has room for eleven fields, and holds at least five unless it is the root.
+            let nodes = fields.len().div_ceil(5) * 12 * size_of::<(String, Value)>();
+            nodes + fields.iter().map(|(name, it)| name.capacity() + heap_bytes(it)).sum::<usize>()
+        }
+    }
 }
 
 /// Records a refusal, and chooses its status and challenge as in RFC 6750, section 3.1.

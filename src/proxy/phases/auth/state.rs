@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::sync::watch;
 use tradewind_platform::ticks;
 use tradewind_telemetry::clock::Clock;
@@ -20,6 +21,8 @@ pub struct AuthState {
     /// The approvals of auth services. They have their own cache, because they are far more
     /// numerous than passwords and must not evict them.
     pub(super) approvals: AuthCache<Identity>,
+    /// The claims of valid JWTs, by key set and token.
+    pub(super) tokens: AuthCache<Arc<Value>>,
     /// The random key of the digests, which keeps credentials from being recovered from the cache.
     secret: [u8; 32],
 }
@@ -29,6 +32,7 @@ impl Default for AuthState {
         AuthState {
             passwords: PasswordChecker::default(),
             approvals: AuthCache::default(),
+            tokens: AuthCache::default(),
             secret: rand::random(),
         }
     }
@@ -44,6 +48,7 @@ impl AuthState {
             }
 
             self.approvals.sweep(clock.now());
+            self.tokens.sweep(clock.now());
             self.passwords.sweep(clock.now());
         }
     }

@@ -28,12 +28,12 @@ fn start(copied: &Value, filters: &[Value]) -> AuthProxy {
     proxy
 }
 
-fn signing_key() -> Ed25519KeyPair {
+pub(super) fn signing_key() -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap()
 }
 
 /// The header line of a token with these claims.
-fn token(mut claims: Value) -> String {
+pub(super) fn token(mut claims: Value) -> String {
     claims["exp"] = json!(4_102_444_800_u64);
     let parts = [json!({ "alg": "EdDSA" }), claims];
     let message = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");

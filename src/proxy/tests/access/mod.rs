@@ -13,4 +13,5 @@ mod identity_keys;
 mod passwords;
 mod protection;
 mod rate_limits;
+mod remembered_tokens;
 mod spellings;
