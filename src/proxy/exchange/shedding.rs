@@ -59,7 +59,7 @@ impl Shedding {
         self.memory_is_short.swap(short, Relaxed) != short
     }
 
-    /// Records that the process uses `used` bytes, and refuses all requests above `most`. The memory in
+    /// Records that the process uses `used` bytes, and that memory is short from `most` on. The memory in
     /// between is shared among rules, because it usually runs out long before `--max-requests`.
     pub fn set_memory(&self, used: u64, most: u64) {
         let is_counted = used > most / 2;

@@ -57,7 +57,7 @@ impl<'a> Connector<'a> {
         is_repeatable: bool,
         now: Instant,
     ) -> Option<Lease> {
-        if connection == ConnectionReuse::New || self.context.needs_own_connection() {
+        if !self.may_reuse(connection) {
             return None;
         }
 
@@ -73,14 +73,16 @@ impl<'a> Connector<'a> {
             return Some(lease);
         }
 
-        let authenticates = self.context.authenticates();
-        let is_unshared = authenticates || attempt.carries_tunnel(exchange);
+        let is_unshared = self.is_unshared();
         if usage != Usage::Shared && !is_unshared {
             return pool.kept_exclusive(to, usage, is_repeatable, now.into_std());
         }
 
         let mut kept = pool.kept(to, is_unshared, is_repeatable, now.into_std());
-        if authenticates && let Some(lease) = &mut kept {
+        if is_unshared
+            && self.context.authenticates()
+            && let Some(lease) = &mut kept
+        {
             self.keep_for_client(lease);
         }
         kept
@@ -94,23 +96,31 @@ impl<'a> Connector<'a> {
         is_repeatable: bool,
     ) -> Option<Lease> {
         // A head trial leaves a thread's only connection to other requests.
-        if connection == ConnectionReuse::New
-            || self.context.needs_own_connection()
-            || usage == Usage::HeadTrial
-        {
+        if !self.may_reuse(connection) || usage == Usage::HeadTrial {
             return None;
         }
 
-        let SendContext { exchange, attempt, .. } = self.context;
+        let attempt = self.context.attempt;
         let special = self.special_endpoint(attempt.next_hop());
         let to = special.as_deref().unwrap_or(attempt.next_hop());
-        let is_http1_only = self.context.authenticates() || attempt.carries_tunnel(exchange);
-        let need = Need { is_http1_only, is_repeatable, lifetime: Duration::ZERO };
+        let need =
+            Need { is_http1_only: self.is_unshared(), is_repeatable, lifetime: Duration::ZERO };
 
         if !attempt.worker.pool.take_over(to, need).await {
             return None;
         }
         self.kept_connection(connection, usage, is_repeatable, Instant::now())
+    }
+
+    #[inline]
+    fn may_reuse(&self, connection: ConnectionReuse) -> bool {
+        connection != ConnectionReuse::New && !self.context.needs_own_connection()
+    }
+
+    /// Whether the send needs a connection that carries no other requests meanwhile.
+    #[inline]
+    fn is_unshared(&self) -> bool {
+        self.context.authenticates() || self.context.attempt.carries_tunnel(self.context.exchange)
     }
 
     /// Records a new connection, for which the request has waited from `begun` until `ended`.

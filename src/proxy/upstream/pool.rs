@@ -333,7 +333,16 @@ impl ConnectionPool {
         if speaks_http1() { None } else { Some(held) }
     }
 
-    fn share(self: &Rc<Self>, to: &Endpoint, mut connection: Multiplexed) -> Rc<Multiplexed> {
+    fn share(self: &Rc<Self>, to: &Endpoint, connection: Multiplexed) -> Rc<Multiplexed> {
+        self.add_shared(to, connection, false)
+    }
+
+    fn add_shared(
+        self: &Rc<Self>,
+        to: &Endpoint,
+        mut connection: Multiplexed,
+        is_spare: bool,
+    ) -> Rc<Multiplexed> {
         // Connections to relays are exempt from the idle budget. They are few, and reopening one
         // takes several round trips between regions.
         if !to.is_relay {
@@ -346,11 +355,11 @@ impl ConnectionPool {
         let mut shared = self.shared.borrow_mut();
         let known = shared.entry(to.clone()).or_default();
         known.http1 = false;
-        known.connections.retain(|other| other.is_good());
+        known.remove_closed(to);
 
-        // Put an extra or exclusive connection at the front, where it is chosen last, because its
+        // Put a spare, extra or exclusive connection at the front, where it is chosen last, because its
         // congestion window is still small.
-        let is_last_choice = connection.is_extra || !connection.is_shared();
+        let is_last_choice = is_spare || connection.is_extra || !connection.is_shared();
         let position = if is_last_choice { 0 } else { known.connections.len() };
         known.connections.insert(position, connection.clone());
         connection

@@ -345,14 +345,12 @@ impl Sender<'_> {
         usage: Usage,
         plan: &Plan<'_>,
     ) -> Result<Lease, SendFailure> {
-        if self.attempt.next_hop().learned.distance().is_some() {
-            let is_repeatable = self.body.is_repeatable(plan.retries());
-            let connector = Connector::new(self.context());
-            if let Some(lease) =
-                connector.other_threads_connection(connection, usage, is_repeatable).await
-            {
-                return Ok(lease);
-            }
+        let is_repeatable = self.body.is_repeatable(plan.retries());
+        let connector = Connector::new(self.context());
+        if let Some(lease) =
+            connector.other_threads_connection(connection, usage, is_repeatable).await
+        {
+            return Ok(lease);
         }
 
         let limit = self.attempt.route.payload.policy.timeouts.connect.min(self.attempt.longest);

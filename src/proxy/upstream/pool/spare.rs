@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use super::{Carrier, ConnectionPool, Endpoint, Lease};
+use super::{Carrier, ConnectionPool, Endpoint, Lease, SharedState};
 use crate::upstream::dial::OpenedConnection;
 use crate::upstream::idle_connection::IDLE_AGE;
 
@@ -14,7 +14,7 @@ use crate::upstream::idle_connection::IDLE_AGE;
 /// connection, and would answer it with its old configuration.
 const MAX_HTTP1_LIFETIME: Duration = Duration::from_secs(4);
 /// An HTTP/2 server that closes a connection after an idle time in this range may tie up a worker for
-/// it, as gunicorn does. An earlier close ends a connection that has had its last request.
+/// it, as gunicorn does. A connection that is closed sooner has merely had its last request.
 const SHORT_IDLE_TIMES: Range<Duration> = Duration::from_millis(1_500)..Duration::from_secs(10);
 
 impl Lease {
@@ -38,6 +38,21 @@ impl Lease {
     }
 }
 
+impl SharedState {
+    /// Removes the connections that take no more requests, and records how a distant target treats
+    /// idle ones.
+    pub(super) fn remove_closed(&mut self, to: &Endpoint) {
+        for connection in self.connections.iter().filter(|_| to.learned.distance().is_some()) {
+            if connection.is_good() && connection.idle() >= SHORT_IDLE_TIMES.end {
+                to.learned.warmth().closes_http2_early.store(false, Relaxed);
+            } else if !connection.is_good() && SHORT_IDLE_TIMES.contains(&connection.idle()) {
+                to.learned.warmth().closes_http2_early.store(true, Relaxed);
+            }
+        }
+        self.connections.retain(|it| it.is_good());
+    }
+}
+
 impl ConnectionPool {
     /// Opens a spare in place of the previous one, and returns whether that has worked. It evicts no
     /// other connection.
@@ -55,13 +70,7 @@ impl ConnectionPool {
         self.close_spare(to);
         self.watch(opened.remote());
         match opened {
-            OpenedConnection::Http2(connection) => {
-                self.share(to, *connection);
-                // Move it to the front, where it is chosen last.
-                if let Some(known) = self.shared.borrow_mut().get_mut(to) {
-                    known.connections.rotate_right(1);
-                }
-            }
+            OpenedConnection::Http2(connection) => _ = self.add_shared(to, *connection, true),
             // The target has changed its protocol, so nothing is known about its timeout.
             OpenedConnection::Http1(_) if is_http2 => return false,
             OpenedConnection::Http1(mut connection) => {
@@ -77,17 +86,9 @@ impl ConnectionPool {
 
     /// Records how the target treats idle HTTP/2 connections. Must be called about once a second.
     pub(crate) fn observe_idle_http2(&self, to: &Endpoint) {
-        let mut shared = self.shared.borrow_mut();
-        let Some(known) = shared.get_mut(to) else { return };
-
-        for connection in &known.connections {
-            if connection.is_good() && connection.idle() >= SHORT_IDLE_TIMES.end {
-                to.learned.warmth().closes_http2_early.store(false, Relaxed);
-            } else if !connection.is_good() && SHORT_IDLE_TIMES.contains(&connection.idle()) {
-                to.learned.warmth().closes_http2_early.store(true, Relaxed);
-            }
+        if let Some(known) = self.shared.borrow_mut().get_mut(to) {
+            known.remove_closed(to);
         }
-        known.connections.retain(|it| it.is_good());
     }
 
     pub(crate) fn close_spare(&self, to: &Endpoint) {

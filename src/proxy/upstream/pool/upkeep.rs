@@ -77,7 +77,8 @@ impl ConnectionPool {
         });
 
         self.shared.borrow_mut().retain(|to, known| {
-            known.connections.retain(|it| it.is_good() && it.idle() < max_idle_time(to));
+            known.remove_closed(to);
+            known.connections.retain(|it| it.idle() < max_idle_time(to));
             known.close_unused_extras(now);
             self.open_extras(to, known);
             !known.connections.is_empty() || Arc::strong_count(&known.opening) > 1
