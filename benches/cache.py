@@ -18,6 +18,7 @@ import urllib.request
 from pathlib import Path
 
 import nginx_config
+from cpu_time import cpu_seconds
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "tests/system"))
 
@@ -39,15 +40,6 @@ def started(command: list[str], port: int) -> "subprocess.Popen[bytes]":
         process.terminate()
         sys.exit(f"{command[0]} does not listen")
     return process
-
-
-def cpu_seconds(pid: int) -> float:
-    """The time that all threads of a process and of its children have run."""
-    seconds = 0.0
-    for task in Path(f"/proc/{pid}/task").iterdir():
-        seconds += int((task / "schedstat").read_text().split()[0]) / 1e9
-        seconds += sum(cpu_seconds(int(child)) for child in (task / "children").read_text().split())
-    return seconds
 
 
 def nginx(folder: Path, name: str, settings: str, server: str) -> Proxy:

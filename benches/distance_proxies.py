@@ -10,6 +10,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 
+import certificates
 import envoy_config
 import nginx_config
 from line import FAR, SERVER
@@ -129,9 +130,7 @@ listen all
 
     def certificate(self) -> pathlib.Path:
         chain = self.folder() / "site.pem"
-        command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-        command += ["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
-        subprocess.run([*command, "-keyout", chain.with_suffix(".key"), "-out", chain], check=True, capture_output=True)
+        certificates.write_self_signed(chain, chain.with_suffix(".key"))
         return chain
 
     def folder(self) -> pathlib.Path:

@@ -1,6 +1,7 @@
 """Envoy for the benchmarks. src/program/lab/bench/peers/envoy.toml has the reasons for the settings."""
 
 import json
+from collections.abc import Sequence
 from pathlib import Path
 
 Settings = dict[str, object]
@@ -21,13 +22,17 @@ def http2_listener(port: int, routes: dict[str, str]) -> Settings:
 
 
 def https_listener(port: int, routes: dict[str, str], chain: Path, key: Path) -> Settings:
-    context = {"tls_certificates": [certificate(chain, key)], "alpn_protocols": ["h2"]}
-    tls = extension("transport_sockets.tls.v3.DownstreamTlsContext", common_tls_context=context)
-    transport = {"name": "envoy.transport_sockets.tls", "typed_config": tls}
+    transport = tls_transport(chain, key, ["h2"])
     return {
         "address": address(port),
         "filter_chains": [{"filters": [connection_manager("HTTP2", routes)], "transport_socket": transport}],
     }
+
+
+def tls_transport(chain: Path, key: Path, protocols: list[str]) -> Settings:
+    context = {"tls_certificates": [certificate(chain, key)], "alpn_protocols": protocols}
+    tls = extension("transport_sockets.tls.v3.DownstreamTlsContext", common_tls_context=context)
+    return {"name": "envoy.transport_sockets.tls", "typed_config": tls}
 
 
 def http3_listener(port: int, routes: dict[str, str], chain: Path, key: Path) -> Settings:
@@ -49,8 +54,12 @@ def certificate(chain: Path, key: Path) -> Settings:
 
 
 def cluster(name: str, port: int, http2: bool = False, host: str = "127.0.0.1") -> Settings:
+    return balanced_cluster(name, [port], http2, host)
+
+
+def balanced_cluster(name: str, ports: Sequence[int], http2: bool = False, host: str = "127.0.0.1") -> Settings:
     limits = dict.fromkeys(["max_connections", "max_pending_requests", "max_requests", "max_retries"], 1_000_000)
-    endpoints = [{"lb_endpoints": [{"endpoint": {"address": address(port, host=host)}}]}]
+    endpoints = [{"lb_endpoints": [{"endpoint": {"address": address(port, host=host)}} for port in ports]}]
     kind = "upstreams.http.v3.HttpProtocolOptions"
     protocol = "http2_protocol_options" if http2 else "http_protocol_options"
     return {
@@ -66,6 +75,13 @@ def cluster(name: str, port: int, http2: bool = False, host: str = "127.0.0.1") 
 def connection_manager(codec: str, routes: dict[str, str], **route_settings: object) -> Settings:
     action = {"timeout": "0s", **route_settings}
     matches = [{"match": {"prefix": path}, "route": {"cluster": to, **action}} for path, to in routes.items()]
+    return custom_connection_manager(codec, matches)
+
+
+def custom_connection_manager(
+    codec: str, matches: Sequence[object], filters: Sequence[Settings] = (), **settings: object
+) -> Settings:
+    """`matches` are complete routes, and `filters` run before the router."""
     router = extension("filters.http.router.v3.Router", dynamic_stats=False)
     manager = extension(
         "filters.network.http_connection_manager.v3.HttpConnectionManager",
@@ -77,7 +93,8 @@ def connection_manager(codec: str, routes: dict[str, str], **route_settings: obj
             "virtual_hosts": [{"name": "all", "domains": ["*"], "routes": matches}],
             "request_headers_to_add": [{"header": {"key": key, "value": value}} for key, value in FIELDS.items()],
         },
-        http_filters=[{"name": "envoy.filters.http.router", "typed_config": router}],
+        http_filters=[*filters, {"name": "envoy.filters.http.router", "typed_config": router}],
+        **settings,
     )
     return {"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}
 

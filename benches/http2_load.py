@@ -1,4 +1,4 @@
-"""The HTTP/2 workloads of instructions.py. They need h2load, nginx and nghttpd.
+"""The HTTP/2 workloads of instructions.py, which breadth/ shares. They need h2load, nginx and nghttpd.
 
 Under callgrind the proxy is much slower than its clients and targets, so it nearly always finds a full batch.
 """
@@ -30,14 +30,19 @@ BROWSER = [
 CALL = ["content-type: application/grpc", "te: trailers"]
 
 
+def grpc_target_command(folder: pathlib.Path, port: int) -> list[str]:
+    """Writes the message Shop.Call, and returns the command of a target that responds with it at /Shop.Call."""
+    (folder / "Shop.Call").write_bytes(b"\0\0\0\0\x40" + b"x" * 64)
+    (folder / "types").write_text("application/grpc Call\n")
+    command = ["nghttpd", "--no-tls", "--address=127.0.0.1", f"--htdocs={folder}", f"--mime-types-file={folder}/types"]
+    return [*command, "--no-content-length", "--trailer=grpc-status: 0", str(port)]
+
+
 @contextlib.contextmanager
 def target(is_grpc: bool, folder: pathlib.Path, port: int) -> Iterator[str]:
     """Runs a target, and yields its URL. It answers with a message of 64 bytes, or with 1 KiB over HTTP/1.1."""
     if is_grpc:
-        (folder / "Shop.Call").write_bytes(b"\0\0\0\0\x40" + b"x" * 64)
-        (folder / "types").write_text("application/grpc Call\n")
-        command = ["nghttpd", "--no-tls", "--address=127.0.0.1", "--mime-types-file=types"]
-        command += ["--no-content-length", "--trailer=grpc-status: 0", str(port)]
+        command = grpc_target_command(folder, port)
     else:
         (folder / "target.conf").write_text(
             f"{nginx_config.USER} daemon off; master_process off; pid target.pid; error_log stderr; events {{}} "

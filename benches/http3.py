@@ -18,6 +18,7 @@ import subprocess
 import sys
 import tempfile
 
+import certificates
 import cpu_time
 import envoy_config
 from http2 import QUIET, free_port, wait_for
@@ -77,11 +78,7 @@ def envoy_beside(folder, chain, key, origin):
 def main(binary, client):
     folder = pathlib.Path(tempfile.mkdtemp())
     key, chain, both = folder / "key.pem", folder / "chain.pem", folder / "certificate.pem"
-    subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-         "-days", "2", "-subj", "/CN=localhost", "-keyout", key, "-out", chain,
-         "-addext", "basicConstraints=critical,CA:FALSE", "-addext", "subjectAltName=DNS:localhost"],
-        check=True, capture_output=True)
+    certificates.write_self_signed(chain, key)
     both.write_bytes(chain.read_bytes() + key.read_bytes())
     origin, port, plain, peer = (free_port() for _ in range(4))
     (folder / "rules.yaml").write_text(

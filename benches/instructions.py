@@ -39,6 +39,7 @@ import tomllib
 import urllib.request
 
 import bursts
+import certificates
 import http2_load
 
 CONNECTIONS = 64
@@ -135,11 +136,7 @@ def shake_hands(rounds):
 
 
 def write_certificate(folder):
-    subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-         "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost",
-         "-keyout", folder / "site.key", "-out", folder / "site.pem"],
-        check=True, capture_output=True)
+    certificates.write_self_signed(folder / "site.pem", folder / "site.key")
 
 
 def connect(port, stack):

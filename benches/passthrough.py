@@ -20,6 +20,7 @@ import tempfile
 
 sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1] / "tests/system"))
 
+from cpu_time import cpu_seconds
 from harness.ports import free_port
 from harness.waiting import wait_until
 
@@ -61,11 +62,6 @@ def connect(port: int) -> socket.socket:
         return None
 
     return wait_until("the proxy listens", attempt, timeout=30, interval=0.1)
-
-
-def cpu_seconds(pid: int) -> float:
-    threads = pathlib.Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
 def transfer(pid: int, port: int, target: socket.socket, is_upload: bool) -> float:
