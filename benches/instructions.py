@@ -5,7 +5,7 @@
     benches/instructions.py --nginx BINARY        nginx first, set up as for `tradewind bench`
     benches/instructions.py --peers BINARY        nginx and HAProxy; also with --connect or --http2
     benches/instructions.py --connect BINARY      with a new connection for each request
-    benches/instructions.py --handshake BINARY    a full TLS handshake, without a request
+    benches/instructions.py --handshake BINARY    a full TLS handshake with X25519, without a request
     benches/instructions.py --http2 BINARY        a browser's request over TLS, with the access log
     benches/instructions.py --grpc BINARY         a call in clear text, with the access log
     benches/instructions.py --messages BINARY     a message of 100 bytes in a burst; also --events
@@ -130,6 +130,7 @@ def ask_over_new_connections(proxy, port, origin, rounds):
 
 def shake_hands(rounds):
     context = ssl._create_unverified_context()
+    context.set_ecdh_curve("X25519")
     for _ in range(rounds * CONNECTIONS):
         with socket.create_connection(("127.0.0.1", TLS_PORT), TIMEOUT_SECONDS) as stream:
             context.wrap_socket(stream, server_hostname="localhost").unwrap().close()
