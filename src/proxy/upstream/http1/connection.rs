@@ -21,6 +21,7 @@ use tokio::task::unconstrained;
 
 use super::decoder::{DecodeStep, Decoder};
 use super::keep_alive::ReuseLimits;
+use super::read_size::ReadSize;
 use super::request::{BodyFraming, Outgoing};
 use super::response::{self, ParsedHead};
 use crate::transport::bodies::body::RequestBody;
@@ -59,8 +60,7 @@ pub(crate) struct Http1Connection<B = RequestBody> {
     pub(in crate::upstream) reuse_limits: ReuseLimits,
     pub(crate) round_trip: RoundTrip,
     pub(crate) remote: Remote,
-    /// How many bytes of a body to read at once.
-    read_size: usize,
+    read_size: ReadSize,
     /// An error from sending the request, which the response body returns next.
     broken: Option<ExchangeError>,
     /// The task that reads the response while another task sends the request.
@@ -111,7 +111,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             reuse_limits: ReuseLimits::UNLIMITED,
             round_trip: RoundTrip::new(rtt),
             remote,
-            read_size: READ_SIZE_MIN,
+            read_size: ReadSize::new(),
             broken: None,
             reader: None,
         }
@@ -396,7 +396,11 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             }
 
             // Decode the bytes that were already read.
-            match self.decoder.step(&mut self.unread) {
+            let step = self.decoder.step(&mut self.unread);
+            if self.decoder.is_over() {
+                self.read_size.slow_down();
+            }
+            match step {
                 Ok(DecodeStep::Data(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Ok(DecodeStep::Trailers(fields)) => {
                     return Poll::Ready(Some(Ok(Frame::trailers(fields))));
@@ -444,7 +448,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
     /// Reads more of the body after `unread` has been consumed. Returns false at EOF.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
         let left = self.decoder.left().and_then(|left| usize::try_from(left).ok());
-        let capacity = left.map_or(self.read_size, |left| left.min(self.read_size));
+        let capacity = self.read_size.next(Instant::now).min(left.unwrap_or(usize::MAX));
         let mut bytes = BytesMut::with_capacity(capacity);
 
         let length = match pin!(self.stream.read_buf(&mut bytes)).poll(cx)? {
@@ -457,11 +461,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         self.remote.watch.read();
 
         self.reuse_limits.read(Instant::now);
-        if length == bytes.capacity() {
-            self.read_size = (self.read_size * 2).min(READ_SIZE_MAX);
-        } else if length < self.read_size / 2 {
-            self.read_size = (self.read_size / 2).max(READ_SIZE_MIN);
-        }
+        self.read_size.record(length, Instant::now);
 
         // Copy a short read, so that bytes which wait for a slow client do not keep a mostly empty
         // buffer allocated.
@@ -509,9 +509,6 @@ thread_local! {
 /// How many bytes are scanned again, because a head's final CR LF CR LF may span two reads.
 const RESCANNED_BYTES: usize = 3;
 const HEAD_BUFFER_BYTES: usize = 16 << 10;
-/// The initial read size for a body. The size doubles whenever a read fills the buffer.
-const READ_SIZE_MIN: usize = 8 << 10;
-const READ_SIZE_MAX: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests;
