@@ -127,7 +127,8 @@ fn require_failover(cases: &[(&str, Traffic)], lasting: &[f64], left: f64, back:
                     sim.run(back);
                     (during, sim.share(0, left))
                 };
-                let all: Vec<(f64, f64)> = seeds().map(run).collect();
+                // One seed in five notices a slowdown among reports late, so two are too few.
+                let all = Vec::from_iter(tradewind_test_support::seeds(4, 16).map(run));
                 let what = format!("{name}, {fault:?} for {lasting} s");
                 findings.require(&format!("{what}, during"), all.iter().map(|it| it.0), 0.0..0.11);
                 findings.require(&format!("{what}, after"), all.iter().map(|it| it.1), 0.5..1.01);

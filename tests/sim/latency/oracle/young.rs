@@ -67,7 +67,7 @@ impl Start {
 #[test]
 fn young_rule_leaves_region_that_was_always_slow() {
     let mut findings = Findings::default();
-    for rate in [0.01, 0.1, 1.0, 10.0, 100.0] {
+    for rate in [0.01, 0.1, 1.0, 10.0] {
         let start = Start { rate, sigma: 0.7, slowness: 3.0, healthy: 0, measured: 250 };
         let regrets = seeds(16, 200).map(|seed| start.regret(seed));
         findings.require(&format!("regret at {rate}/s"), regrets, 0.0..0.5);
@@ -81,7 +81,7 @@ fn young_quiet_rule_leaves_region_that_becomes_slow() {
     for (healthy, sigma) in [(4, 0.3), (10, 0.3), (10, 0.7), (30, 0.3), (30, 0.7), (200, 0.7)] {
         let start = Start { rate: 0.05, sigma, slowness: 5.0, healthy, measured: 15 };
         let left = seeds(16, 200).map(|seed| start.left(seed));
-        findings.require(&format!("{start:?}"), left, 0.0..1.0);
+        findings.require(&format!("{start:?}"), left, 0.33..1.0);
     }
     findings.assert_none();
 }

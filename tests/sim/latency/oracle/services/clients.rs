@@ -45,7 +45,8 @@ impl Situation {
             if region > 0 {
                 next_ms[region] += draw_pause_ms(rate, clients);
                 let turn = clients.random_range(0..self.pods);
-                let pods = (0..self.pods).map(|at| (region + 1) * self.pods + (at + turn) % self.pods);
+                let pods =
+                    (0..self.pods).map(|at| (region + 1) * self.pods + (at + turn) % self.pods);
                 world.foreign_request(pods, self.draw_work(clients));
                 continue;
             }

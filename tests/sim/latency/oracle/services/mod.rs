@@ -6,13 +6,14 @@ mod clients;
 mod model;
 mod situations;
 
-use tradewind_test_support::seed_or;
+use tradewind_test_support::{seed_or, seeds};
 
 use self::clients::PERIODS;
 use self::model::Situation;
 use super::other_proxies::OtherProxy;
 use super::world::Policy;
 use super::{mean_ms, mean_regret};
+use crate::latency::findings::Findings;
 
 const RATES: [f64; 5] = [0.1, 1.0, 10.0, 100.0, 1_000.0];
 
@@ -28,11 +29,7 @@ struct Regrets {
 
 /// Returns the mean, p99, and for each period the share of all requests that left in it.
 fn measure(situation: &Situation, policy: Policy, rate: f64, seed: u64) -> (f64, f64, Vec<f64>) {
-    let runs = match rate {
-        ..=10.0 => 8,
-        ..=100.0 => 3,
-        _ => 1,
-    };
+    let runs = if rate <= 100.0 { 8 } else { 4 };
     let run = |offset| situation.run(policy, rate, seed.wrapping_add(offset));
     let mut answers = Vec::from_iter((0..runs).flat_map(run));
 
@@ -43,16 +40,25 @@ fn measure(situation: &Situation, policy: Policy, rate: f64, seed: u64) -> (f64,
     }
 
     let (mean, at) = (mean_ms(&answers), answers.len() * 99 / 100);
-    (mean, answers.select_nth_unstable_by(at, |a, b| a.took_ms.total_cmp(&b.took_ms)).1.took_ms, left)
+    (
+        mean,
+        answers.select_nth_unstable_by(at, |a, b| a.took_ms.total_cmp(&b.took_ms)).1.took_ms,
+        left,
+    )
 }
 
 impl Regrets {
     /// Returns the regrets of a situation at each of these `rates` that it allows.
     fn of(situation: &Situation, policy: Policy, rates: &[f64], seed: u64) -> Vec<Regrets> {
         let at_rate = |rate: &f64| {
-            let [ours, ideal] = [policy, Policy::Oracle].map(|it| measure(situation, it, *rate, seed));
+            let [ours, ideal] =
+                [policy, Policy::Oracle].map(|it| measure(situation, it, *rate, seed));
             let left = ours.2.iter().zip(&ideal.2).map(|(ours, ideal)| (ours - ideal).max(0.0));
-            Regrets { mean: ours.0 / ideal.0 - 1.0, p99: ours.1 / ideal.1 - 1.0, needless: left.sum() }
+            Regrets {
+                mean: ours.0 / ideal.0 - 1.0,
+                p99: ours.1 / ideal.1 - 1.0,
+                needless: left.sum(),
+            }
         };
         let all = Vec::from_iter(rates.iter().filter(|it| **it <= situation.max_rate).map(at_rate));
         println!("{:20}{}", situation.name, String::from_iter(all.iter().map(Regrets::cell)));
@@ -68,7 +74,12 @@ impl Regrets {
     }
 
     fn cell(&self) -> String {
-        format!("|{:6.1} {:4.0} {:4.1} ", 100.0 * self.mean, 100.0 * self.p99, 100.0 * self.needless)
+        format!(
+            "|{:6.1} {:4.0} {:4.1} ",
+            100.0 * self.mean,
+            100.0 * self.p99,
+            100.0 * self.needless
+        )
     }
 }
 
@@ -77,7 +88,8 @@ impl Regrets {
 fn nightly_real_services_are_close_to_oracle() {
     let seed = seed_or(0);
     let situations = situations::all();
-    let all = Vec::from_iter(situations.iter().map(|it| Regrets::of(it, Policy::Latency, &RATES, seed)));
+    let all =
+        Vec::from_iter(situations.iter().map(|it| Regrets::of(it, Policy::Latency, &RATES, seed)));
     let of = |name| &all[situations.iter().position(|it| it.name == name).unwrap()];
 
     let overall = Regrets::average(&all.concat());
@@ -108,16 +120,31 @@ fn nightly_other_proxies_have_twice_the_regret() {
     };
 
     let ours = regret(Policy::Latency);
-    for proxy in [OtherProxy::LocalLeastRequests, OtherProxy::LocalPeakEwma, OtherProxy::LeastTime] {
+    for proxy in [OtherProxy::LocalLeastRequests, OtherProxy::LocalPeakEwma, OtherProxy::LeastTime]
+    {
         assert!(regret(Policy::Other(proxy)) > 2.0 * ours, "{proxy:?}");
     }
 }
 
 #[test]
 fn page_views_stay_in_their_region_after_restarts() {
-    let restarts = situations::all().into_iter().find(|it| it.name == "restarts").unwrap();
+    let restarts = situations::named("restarts");
 
     let regrets = Regrets::of(&restarts, Policy::Latency, &[1.0], seed_or(0))[0];
 
     assert!(regrets.needless < 0.02, "{regrets:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn slow_request_in_a_burst_is_not_mistaken_for_a_queue() {
+    let pages = situations::named("page-views");
+    let left = |seed| {
+        let answers = pages.run(Policy::Latency, 100.0, seed);
+        answers.iter().filter(|answer| answer.has_left).count() as f64 / answers.len() as f64
+    };
+
+    let mut findings = Findings::default();
+    findings.require("share that leaves", seeds(12, 60).map(left), 0.0..0.002);
+    findings.assert_none();
 }

@@ -37,7 +37,9 @@ impl Situation {
             let rule = ((clients.random_range(0.0..per_node) / rate) as usize).min(self.rules);
             match self.fresh {
                 None => world.ask_neighbour(place, (place + 1) % places),
-                Some(has_priors) if place == nodes && world.nodes[serving[place]].requests == 20 => {
+                Some(has_priors)
+                    if place == nodes && world.nodes[serving[place]].requests == 20 =>
+                {
                     serving[place] = world.add_node(self.rules + 1);
                     if has_priors {
                         world.ask_neighbour(serving[place], 0);
@@ -49,7 +51,11 @@ impl Situation {
             let is_measured = rule < self.rules
                 && world.now_ms > run_ms / 10.0
                 && (self.fresh.is_none() || place == nodes);
-            world.request(Request { node: serving[place], is_measured, ..self.draw(rule, clients) });
+            world.request(Request {
+                node: serving[place],
+                is_measured,
+                ..self.draw(rule, clients)
+            });
             world.wait_until(world.now_ms + draw_pause_ms(per_node * places as f64, clients));
         }
         world.answers()
