@@ -5,6 +5,7 @@
 mod values;
 
 mod certificates;
+mod estimates;
 mod follow;
 mod ledger;
 mod outcomes;

@@ -16,17 +16,18 @@ use tradewind_model::reports::outcome_counts::{
 };
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::RuleCounts;
-use tradewind_model::reports::summary::NodeDetails;
+use tradewind_model::reports::summary::{BalanceChange, NodeDetails};
 use tradewind_model::reports::traffic::Attempts;
 use tradewind_model::reports::tunnels::Tunnels;
 
 use super::values::{parsed, without_last_zeros};
-use crate::codecs::{AsIs, Fitting, OrDefault, SendFirst, SkipInvalid, WriteRead};
+use crate::codecs::{AsIs, Fitting, OrDefault, Reason, SendFirst, SkipInvalid, WriteRead};
 use crate::{field, fields, message, v1 as proto};
 
 /// The first rows of `RuleCounter`, which have a field of their own.
 const HEDGE_COUNTERS: usize = HedgeResult::ALL.len();
 const ATTEMPT_BYTES: usize = 16 << 10;
+const CHANGE_BYTES: usize = 16 << 10;
 const CHECK_BYTES: usize = 512;
 const MAX_PLANNED: usize = 128;
 const REPLICA_BYTES: usize = 8 << 10;
@@ -47,6 +48,7 @@ message!(
         imminent_expiries: imminent_expiries_ms = SendFirst(MAX_LISTED),
         clients = SendFirst(MAX_LISTED),
         forbidden_targets = SendFirst(MAX_LISTED),
+        balance_changes = WriteRead(Fitting(CHANGE_BYTES), SkipInvalid),
         accepted,
         other_attempts = Fitting(ATTEMPT_BYTES),
         failing_checks = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
@@ -87,6 +89,10 @@ message!((String, String) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((String, TargetError) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((RuleId, String) as proto::RuleAuthFailure { 0: rule, 1: reason });
 message!((RuleId, String) as proto::ForbiddenTarget { 0: rule, 1: url = AsIs });
+message!((RuleId, BalanceChange) as proto::BalanceChange {
+    0: rule,
+    1: BalanceChange { at: time_ms, text = Reason },
+});
 message!(OtherAttempts {
     url = AsIs,
     attempts: Attempts { succeeded, failed, unconnected, timed_out },

@@ -47,7 +47,7 @@ fields! {
     u32 as u32: |it| *it, |wire, _| Ok(*wire);
     u64 as u64: |it| *it, |wire, name| field::number(*wire, name);
     usize as u32: |it| u32::try_from(*it).unwrap_or(u32::MAX), |wire, _| Ok(*wire as usize);
-    // An HTTP status, or 0.
+    // A small number such as an HTTP status, or 0.
     u16 as u32: |it| (*it).into(), |wire, _| Ok(u16::try_from(*wire).unwrap_or(0));
     // 0 is before the first commit.
     Revision as u64: |it| it.0, |wire, name| field::number(*wire, name).map(Revision);

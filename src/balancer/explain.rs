@@ -61,6 +61,8 @@ pub struct Explained {
     pub net_ms: f64,
     /// Attempts without a response head.
     pub in_flight: u32,
+    /// Whether only other nodes have measured the target's speed.
+    pub is_from_peers: bool,
 }
 
 /// Explains the current state of each target. `levels` is `None` if all targets of the rule have
@@ -77,7 +79,8 @@ pub fn explain(
         let availability = candidate.availability(now);
         let net_ms = cell.net_ms();
         let cost = cell.own_estimate(now).cost();
-        Explained { availability, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
+        let (in_flight, is_from_peers) = (cell.in_flight(), cell.is_from_peers());
+        Explained { availability, share: 0.0, cost, net_ms, in_flight, is_from_peers }
     };
     let targets = candidates.iter().map(explained).collect();
     let mut explanation = BalanceExplanation { targets, places: Vec::new() };

@@ -10,6 +10,7 @@
 //! | [`evidence`] | Whether a silence is reason enough to move users or to end connections. |
 //! | [`path_health`] | Whether the direct path, a relay or a parent reaches a target. |
 //! | [`relays`], [`parents`] | Which relay a request passes through, and which parent a cache miss goes to. |
+//! | [`moves`], [`standing`] | What operators are told about these decisions. |
 //! | [`role`] | Which of several claimants holds an exclusive role. |
 //!
 //! A node keeps a [`TargetCell`] for each target and a [`Selector`] for each rule, which its
@@ -50,7 +51,8 @@
 //!
 //! - **Window.** A log-rank test finds the newest samples that differ significantly from the rule's
 //!   distribution. For an open request, it uses the age as a lower bound. If nothing has changed,
-//!   the window contains all samples.
+//!   the window contains all samples. A rule with few samples also tests whether its slowest ones
+//!   all came last (`estimate/change.rs`).
 //! - **Line.** A regression through the window yields the mean service time (the level), and the
 //!   time that each further request at a target adds (the slope). A proven slope decays slowly.
 //! - **Noise.** Level and slope each start from an assumption, and leave it only as far as the
@@ -88,8 +90,9 @@
 //! A node asks a few peers about each target that it has not measured, and combines their reports
 //! into a **prior** (`state/prior.rs`). The node's own measurements soon replace the prior. Without
 //! a prior, the node uses the target's latency hint. A target without either receives one request
-//! at a time until it has answered. Distances come from connections, including those of health
-//! checks, so a far target needs no request.
+//! at a time until it has answered, except that a rule's first page view stays in its region.
+//! Distances come from connections, including those of health checks, so a far target needs no
+//! request. A hot restart passes the estimates on (`state/hand_over.rs`).
 //!
 //! # Terms
 //!
@@ -179,12 +182,14 @@ pub mod distance_hints;
 pub mod evidence;
 pub mod explain;
 pub mod hedge;
+pub mod moves;
 pub mod parents;
 pub mod path_health;
 pub mod penalty_reason;
 pub mod plan;
 pub mod relays;
 pub mod role;
+pub mod standing;
 pub mod sticky;
 
 #[doc(hidden)]

@@ -32,6 +32,8 @@ pub enum PenaltyReason {
     /// The target takes at least this multiple of the time of equally near targets, and so is used
     /// only while they are busy.
     Reserve(f64),
+    /// Only peers have measured the target, and found it slower. That may have been one cold response.
+    Unconfirmed,
     /// Requests are queueing at the target.
     Queue,
     /// The target is healthy, but a farther target is faster.
@@ -47,6 +49,7 @@ impl PenaltyReason {
         let slowness = cell.address.slowness.mean().exp();
         let price = if slowness > NOTABLE_SLOWNESS { slowness } else { 1.0 };
         match PenaltyReason::of(cell.availability(now), &Cost { price, ..estimate.cost() }) {
+            None | Some(PenaltyReason::Slower(_)) if cell.is_from_peers() => None,
             slower @ (None | Some(PenaltyReason::Slower(_))) => {
                 PenaltyReason::of_slow(cell).or(slower)
             }
@@ -65,7 +68,8 @@ impl PenaltyReason {
             let best =
                 rivals.map(|at| &all[at]).min_by(|a, b| a.cost.total.total_cmp(&b.cost.total))?;
             (!is_nearby(best.net_ms, own.net_ms)).then(|| {
-                PenaltyReason::of(own.availability, &own.cost).unwrap_or(PenaltyReason::Outrun)
+                let reason = PenaltyReason::of(own.availability, &own.cost);
+                reason.unwrap_or(PenaltyReason::Outrun).unless_hearsay(own)
             })
         };
 
@@ -97,10 +101,17 @@ impl PenaltyReason {
             if own.availability != Availability::Ready || !(0..all.len()).any(is_preferred) {
                 return None;
             }
-            PenaltyReason::of_avoided(candidates[index].cell, &own.cost, now)
+            let reason = PenaltyReason::of_avoided(candidates[index].cell, &own.cost, now)?;
+            Some(reason.unless_hearsay(own))
         };
 
         all.iter().enumerate().map(penalty).collect()
+    }
+
+    /// Replaces a verdict on the speed of a target that this node has not measured.
+    fn unless_hearsay(self, target: &Explained) -> PenaltyReason {
+        let is_speed = matches!(self, PenaltyReason::Slower(_) | PenaltyReason::Reserve(_));
+        if is_speed && target.is_from_peers { PenaltyReason::Unconfirmed } else { self }
     }
 
     /// Finds the reason why a target that is in service is avoided within its locality.
@@ -177,6 +188,9 @@ impl fmt::Display for PenaltyReason {
             ),
             PenaltyReason::Queue => f.write_str(
                 "it is busy: its latency increases with the number of in-flight requests",
+            ),
+            PenaltyReason::Unconfirmed => f.write_str(
+                "this node has not measured it yet, and starts from another node's estimate",
             ),
             PenaltyReason::Outrun => f.write_str(
                 "a more distant target responds faster despite the extra network latency",

@@ -22,6 +22,7 @@ mod evidence;
 mod hangs;
 mod hedge;
 mod long_lists;
+mod moves;
 mod names;
 mod returning;
 mod sets;
@@ -525,15 +526,17 @@ fn busy_half_open_target_is_preferred_to_ejected_one() {
 }
 
 #[test]
-fn unmeasured_target_gets_one_request_at_a_time() {
+fn unmeasured_target_gets_one_request_at_a_time_after_first_burst() {
     let cells = [TargetCell::new(Some(ms(1.0))), trained(&[20.0; 40]).0];
     let (selector, mut now) = (Selector::default(), start() + Duration::from_secs(1));
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let mut next = |now| pick_with(&Balance::Latency, &cells, &[1, 1], &selector, now, &mut rng);
     assert_eq!(next(now), Picked::Target(0), "the near one first");
     let attempt = cells[0].begin(&selector, None, now);
+    assert_eq!(next(now), Picked::Target(0), "the requests of a page view stay together");
+    now = now + ms(30.0);
     assert_eq!(next(now), Picked::Target(1), "nobody knows yet how fast it is");
-    now = now + ms(2.0);
+    cells[0].observe_connect(ms(1.0), now);
     cells[0].end(attempt, now, SUCCESS, &selector, &Outlier::default(), 0.5);
     assert_eq!(next(now), Picked::Target(0));
     cells[0].hint(ms(500.0));

@@ -1256,6 +1256,27 @@ components:
       - afterMs
       - byStream
       type: object
+    BalanceChange:
+      description: >-
+        A change of the locality that a rule prefers at a node, or of the standing of
+        one of its targets.
+      properties:
+        at:
+          description: In milliseconds since 1970.
+          minimum: 0
+          type: integer
+        node:
+          description: Only in the fleet's document.
+          type:
+          - string
+          - "null"
+        text:
+          description: "The change and its reason, such as \"left fra: 410 ms against 95 ms in iad\"."
+          type: string
+      required:
+      - at
+      - text
+      type: object
     Beacon:
       properties:
         cluster:
@@ -1832,6 +1853,11 @@ components:
           type:
           - integer
           - "null"
+        balanceChanges:
+          description: The last changes in the rule's load balancing at this node, the oldest first.
+          items:
+            $ref: "#/components/schemas/BalanceChange"
+          type: array
         internalRule:
           description: The internal rule to which `rule` dispatches the request.
           type:
@@ -4473,6 +4499,13 @@ components:
             Counted over the last minute.
           minimum: 0
           type: integer
+        balanceChanges:
+          description: |-
+            The last changes in its load balancing, the oldest first. Present only when a single rule is
+            requested.
+          items:
+            $ref: "#/components/schemas/BalanceChange"
+          type: array
         connections:
           anyOf:
           - $ref: "#/components/schemas/PassedConnections"

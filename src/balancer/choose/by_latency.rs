@@ -114,6 +114,9 @@ impl Eligible<'_> {
 
         let mut in_use = localities.offers.iter().filter(|offer| cheapest.includes(offer));
         let first = in_use.next()?;
+        if !self.is_retry {
+            localities.note_preference(first, &cheapest);
+        }
         if in_use.next().is_none() {
             return Some(first.target);
         }

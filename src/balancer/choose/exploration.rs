@@ -146,7 +146,7 @@ impl Localities<'_> {
         let offer = possible.find(|offer| {
             has_full_budget(self.source(offer).0)
                 && self.payers(offer).any(|(rule, locality)| {
-                    offer.estimate.net - cheapest.net < rule.mean_ms()
+                    offer.estimate.net - cheapest.net < self.time_to_beat(rule)
                         && self.is_long_shot_due(rule, locality)
                 })
         })?;
@@ -154,7 +154,7 @@ impl Localities<'_> {
         for (rule, locality) in self.payers(offer) {
             rule.add_to_budget(-1.0);
             // Back off only while the locality shows no sign of being better.
-            if !locality.may_be_fastest(rule.mean_ms()) {
+            if !locality.may_be_fastest(self.time_to_beat(rule)) {
                 let backoff_ms = 3.0 * locality.backoff_ms.load();
                 locality.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
             }
@@ -179,6 +179,15 @@ impl Localities<'_> {
         is_claimed
     }
 
+    /// The service time that a long shot of `payer` must be able to beat. A group uses its median,
+    /// because its members differ in their shares of slow requests.
+    fn time_to_beat(&self, payer: &Selector) -> f64 {
+        if std::ptr::eq(payer, self.selector) {
+            return payer.mean_ms();
+        }
+        payer.total_durations().profile.load().median().min(payer.mean_ms())
+    }
+
     /// Returns the `source` of an offer, followed by this rule if the source is its group.
     fn payers<'o>(
         &'o self,
@@ -194,7 +203,7 @@ impl Localities<'_> {
         let pause_ms = stretch * locality.backoff_ms.load();
         let has_waited = locality.history.newest.age_ms(self.eligible.now) >= pause_ms;
 
-        (has_waited || locality.may_be_fastest(rule.mean_ms()))
+        (has_waited || locality.may_be_fastest(self.time_to_beat(rule)))
             && self.is_locality_due(rule, locality, MAX_PAUSE_MS)
             && has_full_budget(rule)
     }

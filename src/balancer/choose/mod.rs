@@ -30,4 +30,5 @@ mod capacity;
 mod draw;
 mod exploration;
 mod names;
+mod preference;
 mod zones;

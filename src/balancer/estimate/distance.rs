@@ -64,6 +64,11 @@ impl Distance {
         least.is_finite().then_some(least)
     }
 
+    /// The round trip, if a connection has measured it.
+    pub(crate) fn of_connections(&self) -> Option<f64> {
+        self.measured().filter(|_| self.is_from_connection.load(Relaxed))
+    }
+
     pub(crate) fn hinted(&self) -> Option<f64> {
         Some(self.hint.load()).filter(|hint| !hint.is_nan())
     }

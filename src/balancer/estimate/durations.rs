@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU32};
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::estimates::ServiceTimes;
 
+use super::MAX_MS;
 use super::shared::{Float, SharedMoment};
 
 /// The usual service times of a rule, in milliseconds.
@@ -115,10 +117,44 @@ impl Durations {
         }
 
         if total < MIN_SAMPLES || total.is_multiple_of(REFRESH_SAMPLES) {
-            let median = self.quantile(0.5);
-            let upper_quantile = self.quantile(1.0 - TAIL_SHARE);
-            self.profile.store(Profile::new(median, upper_quantile, total.into()));
+            self.refresh_profile(total);
         }
+    }
+
+    fn refresh_profile(&self, total: u32) {
+        let median = self.quantile(0.5);
+        let upper_quantile = self.quantile(1.0 - TAIL_SHARE);
+        self.profile.store(Profile::new(median, upper_quantile, total.into()));
+    }
+
+    pub(crate) fn hand_over(&self) -> ServiceTimes {
+        let used = (0..).zip(self.counts()).filter(|(_, count)| *count > 0.0);
+        let (times_ms, counts) =
+            used.map(|(at, count)| (time_at(f64::from(at) + 0.5) as f32, count as u32)).unzip();
+        let (mean_ms, variance) = (self.mean() as f32, self.variance() as f32);
+        ServiceTimes { times_ms, counts, mean_ms, variance }
+    }
+
+    /// Fills an empty distribution.
+    pub(crate) fn take_over(&self, saved: &ServiceTimes, now: Moment) {
+        let mut total = 0;
+        for (ms, count) in saved.times_ms.iter().zip(&saved.counts) {
+            let count = (*count).min(MAX_SAMPLES - total);
+            let at = bucket(f64::from(*ms).max(MIN_SERVICE_MS));
+            self.counts.as_flattened()[at].fetch_add(count as u16, Relaxed);
+            total += count;
+        }
+        if total == 0 {
+            return;
+        }
+
+        let mean = f64::from(saved.mean_ms).clamp(MIN_SERVICE_MS, MAX_MS);
+        self.moments[0].store(mean);
+        self.moments[1].store(f64::from(saved.variance).clamp(0.0, MAX_MS * MAX_MS) + mean * mean);
+        self.total.store(total, Relaxed);
+        self.added.store(now);
+        self.halved.store(now);
+        self.refresh_profile(total);
     }
 
     /// The mean service time without long polls, or 0 if there are no samples.
@@ -205,9 +241,8 @@ impl Durations {
             bucket += 1;
         }
 
-        // This interpolates within the bucket, and converts the position back into a time.
-        let above = (bucket as f64 + left / counts[bucket].max(1.0)) * f64::from(1 << BUCKET_BITS);
-        f32::from_bits((MIN_SERVICE_MS as f32).to_bits() + above as u32).into()
+        // Interpolate within the bucket.
+        time_at(bucket as f64 + left / counts[bucket].max(1.0))
     }
 }
 
@@ -227,6 +262,12 @@ pub(crate) fn differs(one_ms: f64, other_ms: f64) -> bool {
 fn bucket(ms: f64) -> usize {
     let first = (MIN_SERVICE_MS as f32).to_bits();
     (((ms as f32).to_bits().saturating_sub(first) >> BUCKET_BITS) as usize).min(BUCKETS - 1)
+}
+
+/// The inverse of `bucket`, for a position that may be inside a bucket.
+fn time_at(position: f64) -> f64 {
+    let above = position * f64::from(1 << BUCKET_BITS);
+    f32::from_bits((MIN_SERVICE_MS as f32).to_bits() + above as u32).into()
 }
 
 /// The lower bound to which service times are clamped. Shorter times are noise.

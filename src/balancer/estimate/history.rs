@@ -8,8 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicUsize};
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::estimates::LocalitySample;
 
-use super::durations::ROUND_TRIPS;
+use super::MAX_MS;
+use super::durations::{MIN_SERVICE_MS, ROUND_TRIPS};
 use super::shared::{Float, SharedMoment, ms_between};
 
 /// A ring buffer of sampled requests, allocated on first use.
@@ -105,6 +107,32 @@ impl LocalityHistory {
         let mut samples = Vec::with_capacity(slots.len());
         samples.extend(newer.iter().rev().chain(older.iter().rev()).filter_map(sample));
         samples
+    }
+
+    /// The completed requests among the `samples`, oldest first.
+    pub(crate) fn hand_over(
+        &self,
+        net_ms: f64,
+        memory_ms: f64,
+        now: Moment,
+    ) -> Vec<LocalitySample> {
+        let ended = self.samples(net_ms, memory_ms, now).into_iter().rev().filter(|it| it.is_exact);
+        let saved = |LatencySample { ms, load, member, .. }| LocalitySample {
+            service_ms: ms as f32,
+            others: load as u32 - 1,
+            member,
+        };
+        ended.map(saved).collect()
+    }
+
+    /// Adds the requests of a predecessor, as if they had begun at the earliest possible moment.
+    pub(crate) fn take_over(&self, samples: &[LocalitySample], now: Moment) {
+        for (nanos, sample) in (1..).zip(samples) {
+            let begun = Moment::from_nanos(nanos);
+            let time = Time::Exactly(f64::from(sample.service_ms).clamp(MIN_SERVICE_MS, MAX_MS));
+            self.record(self.add(sample.others, sample.member, begun), begun, time);
+            self.newest.store(now);
+        }
     }
 
     /// Reads one slot. Returns `None` if it is empty, forgotten or older than `memory_ms`.

@@ -5,8 +5,8 @@
 //! the samples stay valid when the number of targets changes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -22,6 +22,7 @@ use super::fit::{FEW_SAMPLES, Fit};
 use super::history::{LatencySample, LocalityHistory};
 use super::shared::{DecayingCount, Float, SharedMoment};
 use super::silence::{RequestSilence, Stall};
+use crate::moves::Move;
 
 /// What the latency policy knows about one rule.
 #[derive(Debug, Default)]
@@ -31,6 +32,8 @@ pub(crate) struct LatencyState {
     /// The service times to the end of the response.
     pub(crate) durations: Durations,
     pub(crate) stall: Stall,
+    /// The last changes of the preferred locality that nobody has taken yet.
+    pub(crate) moves: Mutex<Vec<Move>>,
 }
 
 /// Where a target or a locality is.
@@ -52,6 +55,9 @@ pub(crate) struct Locality {
     pub(crate) created: SharedMoment,
     /// When a choice last found a target in this locality.
     pub(crate) seen: SharedMoment,
+    /// Whether the rule prefers this locality within its set, and when it last used it as such.
+    pub(crate) is_preferred: AtomicBool,
+    pub(crate) used: SharedMoment,
     pub(crate) requests: DecayingCount,
     pub(crate) history: LocalityHistory,
     pub(crate) silence: RequestSilence,

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::estimates::TargetEstimates;
 
 use super::TTL;
 use super::shared::{Float, SharedMoment, millis};
@@ -59,10 +60,30 @@ impl Slowness {
     }
 
     /// Starts from a sample that peers have reported, unless the node has one of its own. Like a
-    /// test, it has half of the weight.
+    /// test, it has half of the weight. The node's first sample then tests it, because the peers may
+    /// have seen only a cold response.
     pub(crate) fn import(&self, sample: f64) {
         if self.samples() == 0 {
             self.mean.store(TEST_WEIGHT * sample);
+            self.awaits_test.store(self.mean() > TOLERATED_SLOWNESS, Relaxed);
+        }
+    }
+
+    /// The fields of the estimates that describe the slowness.
+    pub(crate) fn hand_over(&self) -> TargetEstimates {
+        TargetEstimates {
+            slowness: self.mean() as f32,
+            slowness_variance: self.variance.load() as f32,
+            samples: self.samples(),
+            ..TargetEstimates::default()
+        }
+    }
+
+    pub(crate) fn take_over(&self, estimates: &TargetEstimates) {
+        if estimates.samples > 0 {
+            self.samples.store(estimates.samples, Relaxed);
+            self.mean.store(f64::from(estimates.slowness).clamp(-MAX_SLOWNESS, MAX_SLOWNESS));
+            self.variance.store(f64::from(estimates.slowness_variance).max(0.0));
         }
     }
 

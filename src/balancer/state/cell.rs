@@ -101,7 +101,8 @@ impl TargetCell {
         self.address.is_in_own_zone.store(is_own, Relaxed);
     }
 
-    pub(crate) fn region(&self) -> u32 {
+    /// The hash of the target's region, or 0.
+    pub fn region(&self) -> u32 {
         self.address.region.load(Relaxed)
     }
 
@@ -188,6 +189,11 @@ impl TargetCell {
             self.hangs_since(now).is_some_and(|since| explored.since(since) >= REPORTED_HANG)
                 && now.since(explored) < HANG_EVIDENCE_TTL;
         is_avoided || self.is_unreached(now)
+    }
+
+    /// Whether the target has hung for longer than a pause or a few slow requests would explain.
+    pub(crate) fn is_reported_as_hanging(&self, now: Moment) -> bool {
+        self.hangs_since(now).is_some_and(|since| now.since(since) >= REPORTED_HANG)
     }
 
     /// Marks the next request as an exploration, which tests whether the target is better than its
@@ -332,6 +338,11 @@ impl TargetCell {
     /// its peers for their estimates.
     pub fn is_sampled(&self, now: Moment) -> bool {
         self.address.is_sampled(now)
+    }
+
+    /// Whether only peers have measured the target's speed.
+    pub(crate) fn is_from_peers(&self) -> bool {
+        self.address.imported.load(Relaxed)
     }
 
     /// Whether the distance should be measured although the target has no traffic. Either only

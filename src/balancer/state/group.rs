@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::estimates::TrafficEstimates;
 
 use super::selector::{EXPLORATION_MS, Selector};
 use crate::estimate::durations::differs;
@@ -102,6 +103,21 @@ impl Selector {
 }
 
 impl RuleGroup {
+    /// The estimates for a successor, if several rules have had requests.
+    pub fn hand_over(&self, now: Moment) -> Option<TrafficEstimates> {
+        (self.members.load(Relaxed) > 1).then(|| self.combined.hand_over(now))
+    }
+
+    /// Starts from the estimates of a predecessor, unless the group already has members.
+    pub fn take_over(&self, estimates: &TrafficEstimates, at: Moment) {
+        // Count the earlier members, so that the first rule with a request follows the group.
+        let samples = estimates.localities.iter().flat_map(|locality| &locality.samples);
+        let members = samples.map(|sample| u32::from(sample.member)).fold(1, u32::max);
+        if self.members.compare_exchange(0, members, Relaxed, Relaxed).is_ok() {
+            self.combined.take_over(estimates, at);
+        }
+    }
+
     /// Returns the group's locality that corresponds to a member's locality.
     pub(crate) fn locality(&self, of_member: &Locality, now: Moment) -> Arc<Locality> {
         let found = self.combined.locality(&of_member.location);

@@ -9,6 +9,7 @@ pub(crate) mod cell;
 pub(crate) mod departures;
 pub(crate) mod ejection;
 pub(crate) mod group;
+mod hand_over;
 pub(crate) mod readings;
 pub(crate) mod rule_cells;
 pub(crate) mod selector;

@@ -134,6 +134,17 @@ impl Selector {
         self.add_to_budget((interval / EXPLORATION_MS).clamp(MIN_EXPLORED, MAX_EXPLORED));
     }
 
+    /// Continues where a predecessor's requests, which were `interval_ms` apart, have ended. Call it
+    /// after the durations are restored.
+    pub(super) fn resume(&self, interval_ms: f64, now: Moment) {
+        let history = self.history();
+        history.request_interval.store(interval_ms.min(EXPLORATION_MS));
+        history.long_interval.store(interval_ms);
+        history.asked.store(now);
+        self.measured.store(now);
+        self.profile.store(history.durations.profile.load());
+    }
+
     pub(crate) fn add_to_budget(&self, explorations: f64) {
         let saved = &self.history().saved;
         saved.store((saved.load() + explorations).min(2.0));
@@ -249,9 +260,14 @@ impl Selector {
         self.by_latency().localities.load()
     }
 
+    /// Whether the rule has ever chosen by latency.
+    pub(crate) fn has_localities(&self) -> bool {
+        self.has_localities.load(Relaxed)
+    }
+
     /// Whether the rule has chosen between several localities lately.
     pub fn compares_places(&self, now: Moment) -> bool {
-        self.has_localities.load(Relaxed)
+        self.has_localities()
             && now < self.history().asked.load() + TTL
             && self.localities().len() > 1
     }
@@ -266,7 +282,7 @@ impl Selector {
     /// The locality of a target, if the rule chooses by latency.
     #[inline]
     pub(crate) fn locality(&self, target: &LocalityKey) -> Option<Arc<Locality>> {
-        if !self.has_localities.load(Relaxed) {
+        if !self.has_localities() {
             return None;
         }
         self.localities().iter().find(|locality| locality.location.includes(target)).cloned()

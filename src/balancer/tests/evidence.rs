@@ -140,8 +140,13 @@ fn three_overdue_requests_mark_target_as_stalled() {
     assert_matches!(regions.penalty(), Some(PenaltyReason::Stalled(factor)) if factor > 20.0);
     let shown = PenaltyReason::of_target(&regions.cells[0], regions.now).unwrap().to_string();
     assert!(shown.starts_with("it hangs or has slowed down"), "{shown}");
+
+    while regions.next() != 0 {
+        regions.now = regions.now + ms(100.0);
+    }
     regions.answer(21.0);
-    assert_eq!(regions.penalty(), None);
+    regions.now = regions.now + ms(10.0);
+    assert_eq!(regions.penalty(), None, "one good exploration ends the avoidance");
 }
 
 #[test]

@@ -6,6 +6,7 @@ pub mod budget;
 pub mod cache_traffic;
 pub mod clients;
 pub mod connections;
+pub mod estimates;
 pub mod expiry;
 pub mod fault_locations;
 pub mod hedges;

@@ -134,6 +134,17 @@ pub struct NodeDetails {
     /// The `client_tag`s of the clients that the node has served since the last summary, or that
     /// have an open tunnel. Only the lowest `MAX_CLIENT_TAGS` are listed, in ascending order.
     pub clients: Vec<u32>,
+    /// The changes in the load balancing of rules that no earlier summary had, the oldest first.
+    pub balance_changes: Vec<(RuleId, BalanceChange)>,
+}
+
+/// A change of the locality that a rule prefers at a node, or of the standing of one of its targets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BalanceChange {
+    /// When it happened, by the node's clock.
+    pub at: WallTime,
+    /// The change and its reason, such as "left fra: 410 ms against 95 ms in iad".
+    pub text: String,
 }
 
 /// The stats of one node for a rule that is being rolled out.

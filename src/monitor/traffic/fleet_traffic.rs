@@ -14,7 +14,7 @@ use tradewind_model::reports::fault_locations::FaultLocation;
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::roles::RuleRole;
-use tradewind_model::reports::summary::TrafficSummary;
+use tradewind_model::reports::summary::{BalanceChange, TrafficSummary};
 use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::target::TargetAddress;
@@ -99,6 +99,12 @@ impl FleetTraffic {
             {
                 row.add(report, &arrival);
                 timeline.add_rule(report, &arrival);
+            }
+        }
+
+        for (rule, change) in summary.details.iter().flat_map(|it| &it.balance_changes) {
+            if let Some((row, _)) = self.rules.entry(rule, MAX_RULES, RuleRow::default) {
+                row.add_balance_change(change, &arrival);
             }
         }
 
@@ -233,6 +239,11 @@ impl FleetTraffic {
     /// The attributes that a rule's bad requests have in common, as reported by nodes.
     pub fn places(&self, rule: &RuleId, now: Moment) -> impl Iterator<Item = &FaultLocation> {
         self.watch(rule).into_iter().flat_map(move |it| it.locator.locations(second(now)))
+    }
+
+    /// The last changes in a rule's load balancing, each with its node.
+    pub fn balance_changes(&self, rule: &RuleId) -> impl Iterator<Item = &(NodeId, BalanceChange)> {
+        self.rules.get(rule).into_iter().flat_map(|row| &row.balance_changes)
     }
 
     pub(crate) fn rule_target(&self, key: &RuleTargetKey) -> Option<&RuleTarget> {

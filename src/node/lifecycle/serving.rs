@@ -27,6 +27,7 @@ use crate::error::NodeError;
 use crate::message::DriverMessage;
 use crate::options::NodeOptions;
 use crate::traffic::cache_upkeep;
+use crate::traffic::estimates_file::EstimatesFile;
 use crate::traffic::limits::limit_dns_threads;
 use crate::traffic::roles_file::RolesFile;
 use crate::{disk, fleet_addresses};
@@ -37,6 +38,7 @@ pub(super) struct DataPlane {
     pub(super) published: Arc<ArcSwap<Routes>>,
     pub(super) auth_sources: Arc<AuthSources>,
     pub(super) roles_file: Arc<RolesFile>,
+    pub(super) estimates_file: EstimatesFile,
     pub(super) activator: Activator,
     pub(super) active: watch::Receiver<Option<Position>>,
     pub(super) policy: Arc<AddressPolicy>,
@@ -52,7 +54,7 @@ impl DataPlane {
         disk: &disk::Disk,
         fallback: disk::Fallbacks,
         messages: &mpsc::Sender<DriverMessage>,
-        is_hot_restart: bool,
+        (clock, is_hot_restart): (Clock, bool),
     ) -> Result<DataPlane, NodeError> {
         // Create the empty route table.
         let requests = Arc::new(RequestMetrics::new(options.traffic.metrics));
@@ -68,6 +70,10 @@ impl DataPlane {
         let roles_file =
             Arc::new(RolesFile::open(&options.data, state.elections(), is_hot_restart));
         let routes = Arc::new(Mutex::new(state));
+        let estimates_file = EstimatesFile::new(&options.data, routes.clone(), clock);
+        if is_hot_restart {
+            estimates_file.inherit();
+        }
 
         // Decide which addresses targets may have.
         let loopback = options.loopback_targets();
@@ -100,6 +106,7 @@ impl DataPlane {
             published,
             auth_sources,
             roles_file,
+            estimates_file,
             activator,
             active,
             policy,

@@ -171,7 +171,11 @@ impl HotRestartResources<'_> {
         }
 
         let NewProcess { stream, serves_http3, .. } = new;
-        tokio::join!(self.levels.close(), self.server.roles_file.close_for_hot_restart());
+        tokio::join!(
+            self.levels.close(),
+            self.server.roles_file.close_for_hot_restart(),
+            self.server.estimates_file.hand_over()
+        );
         // If the disk hangs, the successor finds the directory in use and gives up.
         let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;
 

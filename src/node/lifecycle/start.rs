@@ -95,8 +95,8 @@ impl Node {
         let own = announce_peer_port(&options, peer, takes_only_v6(peer, &peer_socket));
 
         // Build the route table, the engine and the clients.
-        let serving =
-            DataPlane::start(&options, peer, &disk, opened.fallback, &messages, old.is_some())?;
+        let start = (clock, old.is_some());
+        let serving = DataPlane::start(&options, peer, &disk, opened.fallback, &messages, start)?;
         let policy = Arc::new(PeerPolicy::new(own, [&seeds[..], &fixed].concat()));
         let metrics = Arc::<NodeMetrics>::default();
 
@@ -121,6 +121,7 @@ impl Node {
             routes: serving.routes,
             auth_sources: serving.auth_sources,
             roles_file: serving.roles_file,
+            estimates_file: serving.estimates_file,
             published: serving.published,
             activator: serving.activator,
             active: serving.active,

@@ -15,15 +15,16 @@ use tradewind_model::reports::relay_problem::{RelayProblem, RelayStatus};
 use tradewind_model::rule::ports::RulePorts;
 use tradewind_monitor::fleet::node_state::span;
 use tradewind_proxy::phases::explain;
-use tradewind_proxy::phases::explain::ExplainingNode;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::localities::{self, round};
 use tradewind_proxy::phases::explain::request::port_of;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
+use tradewind_proxy::phases::explain::{ExplainingNode, changes};
 use tradewind_rules::documents::combined_settings::SettingsLevel;
 use tradewind_rules::documents::explanation::{
-    AddressEntry, ExplanationDocument, RelayEntry, RelayProblemEntry, TargetEntry,
+    AddressEntry, BalanceChangeEntry, ExplanationDocument, RelayEntry, RelayProblemEntry,
+    TargetEntry,
 };
 use tradewind_rules::documents::rollout_proto::rollout_of;
 
@@ -125,6 +126,8 @@ fn explain_request(server: &PeerState, request: &Request<()>) -> ExplanationDocu
             }
             _ => Vec::new(),
         };
+        let changes = routes.route(rule).map(|route| changes::of_rule(route, server.clock));
+        body.balance_changes = changes.iter().flatten().map(BalanceChangeEntry::from).collect();
         add_targets(&mut body, server, rule, &found.targets);
     }
 
@@ -237,7 +240,7 @@ fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String>
 }
 
 fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> TargetEntry {
-    let Explained { availability, share, cost, net_ms, in_flight } = target.now;
+    let Explained { availability, share, cost, net_ms, in_flight, .. } = target.now;
     let address = |one: &AddressLatency| AddressEntry {
         address: one.address.to_string(),
         state: one.state.into(),

@@ -36,6 +36,7 @@ use crate::peers::names::Unresolved;
 use crate::reports::dashboard::FleetPage;
 use crate::reports::metrics::NodeMetrics;
 use crate::reports::relay_problems::RelayAccess;
+use crate::traffic::estimates_file::EstimatesFile;
 use crate::traffic::options::TrafficOptions;
 use crate::traffic::relays::KnownRelays;
 use crate::traffic::roles_file::RolesFile;
@@ -56,6 +57,7 @@ pub(crate) struct PeerState {
     pub(crate) published: Arc<ArcSwap<Routes>>,
     pub(crate) auth_sources: Arc<AuthSources>,
     pub(crate) roles_file: Arc<RolesFile>,
+    pub(crate) estimates_file: EstimatesFile,
     pub(crate) activator: Activator,
     /// The ledger position whose rules are active.
     pub(crate) active: watch::Receiver<Option<Position>>,

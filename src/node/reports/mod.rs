@@ -1,5 +1,6 @@
 //! What a node reports about itself: metrics, problems, traffic summaries and the dashboard.
 
+mod balance_changes;
 pub(super) mod cache_summary;
 pub(super) mod dashboard;
 mod forbidden_targets;

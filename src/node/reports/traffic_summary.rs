@@ -36,6 +36,7 @@ use tradewind_proxy::upstream::resolve::AddressPolicy;
 use tradewind_telemetry::clock::Clock;
 use tradewind_telemetry::request_metrics::RequestMetrics;
 
+use super::balance_changes::BalanceChanges;
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
 use super::recent_stats::RecentStats;
@@ -77,6 +78,7 @@ pub(crate) struct Summarizer {
     load: ThreadLoad,
     places: Sampler,
     replicas: ReplicaSummarizer,
+    balance_changes: BalanceChanges,
     /// The offset by which the list of rollout stats is rotated, so that the rules take turns.
     turn: usize,
     last: Moment,
@@ -139,6 +141,7 @@ impl Summarizer {
             load: ThreadLoad::default(),
             places: Sampler::default(),
             replicas: ReplicaSummarizer::default(),
+            balance_changes: BalanceChanges::default(),
             turn: 0,
             last,
         }
@@ -172,6 +175,9 @@ impl Summarizer {
         details.cut_off_relays = self.relay_problems.cut_off_relays(now);
         details.forbidden_targets =
             forbidden_targets::find(&routes, &self.node.targets, &self.node.region);
+        details.balance_changes = self
+            .balance_changes
+            .summarize(busy.iter().map(|(_, route)| &***route), self.node.clock);
         details.tunnels = self.node.requests.tunnels.take();
         details.connections = self.certificates.connections(&self.node.requests, &routes);
 

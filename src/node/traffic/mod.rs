@@ -2,6 +2,7 @@
 
 mod cache_pressure;
 pub(super) mod cache_upkeep;
+pub(super) mod estimates_file;
 pub(super) mod levels_file;
 pub(super) mod limits;
 mod memory_pressure;

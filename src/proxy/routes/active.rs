@@ -5,11 +5,13 @@
 //! `ActiveRule`, two for `RuleStats`, and those that rules share (`RulePolicy`, `KnownTarget`). A
 //! request reads the `Rule` itself only for uncommon settings.
 
+mod change_log;
+
 use std::mem::offset_of;
 use std::net::IpAddr;
 use std::ops::{Deref, Range};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use http::HeaderMap;
 use tradewind_balancer::budget::Budget;
@@ -29,6 +31,7 @@ use tradewind_rules::filters::cookies;
 use tradewind_telemetry::prefetch::prefetch;
 use tradewind_telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 
+use self::change_log::ChangeLog;
 use crate::routes::checks::HostCheck;
 use crate::routes::checks::exclusive::RoleSeat;
 use crate::routes::last_error::LastError;
@@ -165,6 +168,8 @@ pub struct RuleStats {
     pub(crate) waiting: AtomicU16,
     /// What the rule holds of the node's budgets. Created on first use.
     pub(crate) shares: OnceLock<Box<RuleShares>>,
+    /// Created at the first change.
+    pub(crate) changes: OnceLock<Box<Mutex<ChangeLog>>>,
 }
 
 impl HasRuleCounters for RuleStats {

@@ -6,6 +6,7 @@
 //! changes of rules, and is dropped with the last rule that has the target.
 
 mod groups;
+mod hand_over;
 mod names;
 mod pools;
 mod predecessors;
@@ -34,6 +35,7 @@ use tradewind_model::rule::{Alternative, Rule};
 use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use self::groups::RuleGroups;
+use self::hand_over::Inherited;
 use self::names::NameState;
 use self::pools::PoolState;
 use crate::routes::active::{
@@ -69,6 +71,7 @@ pub struct RoutesState {
     targets: BTreeMap<TargetKey, Weak<KnownTarget>>,
     new_targets: Vec<Weak<KnownTarget>>,
     groups: RuleGroups,
+    inherited: Inherited,
     /// Notified when peers have reported targets whose distance this node should measure.
     imported: Arc<Notify>,
     policies: RecentPolicies,
@@ -106,6 +109,7 @@ impl RoutesState {
             targets: BTreeMap::new(),
             new_targets: Vec::new(),
             groups: RuleGroups::default(),
+            inherited: Inherited::default(),
             imported: Arc::default(),
             policies: RecentPolicies::default(),
             checks: Checks::default(),
@@ -363,6 +367,7 @@ impl RoutesState {
 
         let list = self.target_list(Owner::Active(id), rule);
         let group = self.groups.of(rule, &list);
+        self.inherited.give_to_rule(id, &stats, group.as_deref());
         let upstreams = Upstreams::new(list, &stats, group);
         let policy = self.policies.of(id, rule, &self.auth_sources);
         if let Some(replaced) = self.table.route(id) {

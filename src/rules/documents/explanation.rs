@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::reports::latency::Availability;
 use tradewind_model::reports::relay_problem::RelayUsability;
+use tradewind_model::reports::summary::BalanceChange;
 use tradewind_model::words;
 
 use super::combined_settings::Setting;
@@ -50,6 +51,9 @@ pub struct ExplanationDocument {
     pub targets: Option<Vec<TargetEntry>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub places: Vec<PlaceEntry>,
+    /// The last changes in the rule's load balancing at this node, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub balance_changes: Vec<BalanceChangeEntry>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sets_out: Option<Vec<String>>,
     /// Only from an orchestrator, like `pool_targets`.
@@ -132,6 +136,26 @@ pub struct PlaceEntry {
     pub net_is_default: bool,
     /// The numbers in words, such as "takes 205 + 25 ms".
     pub text: String,
+}
+
+/// A change of the locality that a rule prefers at a node, or of the standing of one of its targets.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "BalanceChange")]
+pub struct BalanceChangeEntry {
+    /// In milliseconds since 1970.
+    pub at: u64,
+    /// Only in the fleet's document.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// The change and its reason, such as "left fra: 410 ms against 95 ms in iad".
+    pub text: String,
+}
+
+impl From<&BalanceChange> for BalanceChangeEntry {
+    fn from(change: &BalanceChange) -> BalanceChangeEntry {
+        BalanceChangeEntry { at: change.at.0, node: None, text: change.text.clone() }
+    }
 }
 
 /// A target as one node sees it. JSON has `null` for a number that is not finite.

@@ -130,6 +130,31 @@ fn fleet_api_reports_retries() {
 }
 
 #[test]
+fn move_to_another_region_is_explained_with_its_reason() {
+    let (mut own, other) = (Target::new(), Target::new());
+    let targets = [own.with(json!({ "region": "fra" })), other.with(json!({ "region": "iad" }))];
+    let data = json!({ "balance": { "regions": [{ "use": [["fra"], ["iad"]] }] } });
+    let node =
+        RulesNode::serving_with("fra1", &rule(data, &targets), &["--region", "fra"], TIMEOUT);
+    let get = || assert_eq!(http(node.traffic, "GET", "/", None).unwrap().status, 200);
+    (0..5).for_each(|_| get());
+
+    own.kill();
+
+    eventually(TIMEOUT, "the rule's page has the move", || {
+        get();
+        let page = http(node.peer, "GET", "/v1/fleet?list=rules&name=app", None)?.json();
+        let changes = page["rules"][0]["balanceChanges"].as_array()?.clone();
+        let is_move = |it: &Value| it["text"].as_str().unwrap().starts_with("left fra for iad: ");
+        changes.iter().any(|it| is_move(it) && it["node"] == "fra1").then_some(())
+    });
+    let explained = explain(node.peer, &[]);
+    let (_, changes) = explained.split_once("last changes:").unwrap();
+    assert!(changes.contains("Z  left fra for iad: "), "{changes}");
+    assert!(changes.contains(&format!("http://{} was ejected", own.address)), "{changes}");
+}
+
+#[test]
 fn requests_stay_in_zone_until_its_target_stops() {
     let mut own = Target::new();
     let other = Target::new();

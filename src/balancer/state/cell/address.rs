@@ -184,17 +184,21 @@ impl AddressState {
         // Backdate the estimate, so that it expires when the peer's measurement does.
         let reported = now - prior.age.min(TTL);
         self.distance.import(prior.net_ms, now);
-        self.mean_ms.store(self.distance.ms() + prior.svc_ms);
         self.failures.set(prior.err.min(0.5), reported);
-        self.sampled.store(reported);
-
-        // Let the slow start begin with four concurrent requests (the first plus three), as peers
-        // know the target.
-        self.health.ejection.more_at_once.store(3, Relaxed);
-
+        self.start_from(self.distance.ms() + prior.svc_ms, reported);
         self.imported.store(true, Relaxed);
-        self.samples.store(IMPORTED_SAMPLES, Relaxed);
         true
+    }
+
+    /// Starts from a mean latency that another process has measured at the given moment.
+    pub(crate) fn start_from(&self, mean_ms: f64, measured: Moment) {
+        self.mean_ms.store(mean_ms);
+        self.sampled.store(measured);
+        self.samples.store(IMPORTED_SAMPLES, Relaxed);
+
+        // Let the slow start begin with four concurrent requests (the first plus three), as the
+        // target is known to work.
+        self.health.ejection.more_at_once.store(3, Relaxed);
     }
 
     pub(crate) fn readings(&self, now: Moment) -> Option<Readings> {

@@ -1,5 +1,5 @@
 //! The labels in the fleet document that describe a rule's standby targets, region preferences and
-//! sticky cookie.
+//! sticky cookie, and the last changes in its load balancing.
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Rule;
@@ -7,11 +7,24 @@ use tradewind_model::rule::balance::{RegionName, RegionPreference};
 use tradewind_model::text::plural::plural;
 use tradewind_monitor::problems::level_problems::standbys_in_use;
 use tradewind_monitor::traffic::overview::Overview;
+use tradewind_rules::documents::explanation::BalanceChangeEntry;
 
 use super::document::rules::Label;
+use super::facts::FleetFacts;
 
 /// The maximum number of `balance.regions` entries that get a label, and of names in one label.
 const MAX_LISTED: usize = 4;
+
+/// Lists the last changes that nodes have reported for a rule, the oldest first.
+pub(super) fn changes(id: &RuleId, facts: &FleetFacts<'_>) -> Vec<BalanceChangeEntry> {
+    let reported = facts.traffic.balance_changes(id);
+    let mut changes = Vec::from_iter(reported.map(|(node, change)| BalanceChangeEntry {
+        node: Some(node.to_string()),
+        ..change.into()
+    }));
+    changes.sort_by_key(|change| change.at);
+    changes
+}
 
 /// Builds a human-readable label for each of the rule's balancing settings.
 pub(super) fn labels(id: &RuleId, rule: &Rule, overview: &Overview) -> Vec<Label> {

@@ -154,6 +154,7 @@ fn described(
     if facts.selection.is_of_rules() && facts.selection.is_detailed() {
         row.origins = fault_locations::origins(id, facts, seconds);
         row.traits = fault_locations::traits(id, facts);
+        row.balance_changes = balance::changes(id, facts);
     }
     row
 }

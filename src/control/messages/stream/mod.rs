@@ -1,5 +1,6 @@
 //! The messages of the stream between a node and an orchestrator.
 
+pub mod estimates_proto;
 pub mod follow_proto;
 pub mod orchestrator_url;
 pub mod traffic_proto;

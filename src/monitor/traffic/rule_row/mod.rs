@@ -2,7 +2,7 @@
 
 mod stalled_fetches;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
@@ -11,7 +11,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
-use tradewind_model::reports::summary::RuleSummary;
+use tradewind_model::reports::summary::{BalanceChange, RuleSummary};
 use tradewind_model::reports::traffic::{Requests, RuleTraffic, TargetCondition, TargetTraffic};
 
 use self::stalled_fetches::StalledFetches;
@@ -30,6 +30,8 @@ use crate::refusals::stats::RefusedShare;
 /// The maximum number of targets across all versions of one rule. Failing targets are kept up to
 /// twice this limit.
 const MAX_TARGETS: usize = 4_096;
+/// How many changes in the load balancing of one rule are kept, over all nodes.
+const MAX_BALANCE_CHANGES: usize = 16;
 /// A run of overflowing requests ends after this time without one.
 const MAX_OVERFLOW_GAP: Duration = Duration::from_mins(1);
 
@@ -51,6 +53,8 @@ pub(crate) struct RuleRow {
     pub(super) events: SlidingWindow<RuleCounts, 59>,
     /// The first and the last report of the latest run of overflowing requests.
     overflow: Option<(Moment, Moment)>,
+    /// The last changes in the rule's load balancing, in the order in which they were reported.
+    pub(super) balance_changes: VecDeque<(NodeId, BalanceChange)>,
     pub(super) heard: u64,
 }
 
@@ -123,6 +127,18 @@ impl RuleRow {
                 .at(step(arrival.now))
                 .count(report.cache.as_ref(), report.cookies.as_ref());
         }
+    }
+
+    pub(super) fn add_balance_change(
+        &mut self,
+        change: &BalanceChange,
+        from: &ReceivedSummary<'_>,
+    ) {
+        self.heard = from.second;
+        if self.balance_changes.len() == MAX_BALANCE_CHANGES {
+            self.balance_changes.pop_front();
+        }
+        self.balance_changes.push_back((from.node.clone(), change.clone()));
     }
 
     /// Updates the usual latencies, drops expired stats, and returns whether the row is still

@@ -210,6 +210,13 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         text.push_str(&format!("\nset {}: {why}", one_line(set)));
     }
 
+    if !explained.balance_changes.is_empty() {
+        text.push_str("\n\nlast changes:");
+    }
+    for change in &explained.balance_changes {
+        text.push_str(&format!("\n  {}  {}", output::time(change.at), one_line(&change.text)));
+    }
+
     text
 }
 

@@ -12,6 +12,7 @@
 //! - `targets` and `localities` explain target selection.
 
 mod cache;
+pub mod changes;
 mod delegation;
 pub mod described_request;
 pub mod explanation;

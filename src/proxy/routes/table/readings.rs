@@ -111,7 +111,7 @@ impl RoutesState {
     }
 
     /// The states of all live targets, sorted by address.
-    fn states(&self) -> impl Iterator<Item = Arc<KnownTarget>> {
+    pub(super) fn states(&self) -> impl Iterator<Item = Arc<KnownTarget>> {
         self.targets.values().filter_map(Weak::upgrade)
     }
 

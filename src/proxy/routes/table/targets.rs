@@ -141,6 +141,7 @@ impl RoutesState {
             let learned = replica.as_ref().map(|_| self.state_of_new_replica(&endpoint));
             let learned = learned.unwrap_or_else(|| (TargetCell::new(None), LastError::default()));
             let known = new_state(endpoint, learned);
+            self.inherited.give_to_target(&known);
             self.targets.insert(key, Arc::downgrade(&known));
             self.new_targets.push(Arc::downgrade(&known));
             known

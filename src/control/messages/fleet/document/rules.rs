@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_monitor::problems::certificate_states::CertificateState;
+use tradewind_rules::documents::explanation::BalanceChangeEntry;
 use tradewind_rules::word::Word;
 
 use super::events::RecentEvents;
@@ -64,6 +65,10 @@ pub struct RuleEntry {
     /// What its unsuccessful requests have in common. Present only when a single rule is requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub traits: Vec<Trait>,
+    /// The last changes in its load balancing, the oldest first. Present only when a single rule is
+    /// requested.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub balance_changes: Vec<BalanceChangeEntry>,
 }
 
 /// The requests of a rule that arrive in one region, or at one node of it.

@@ -27,7 +27,9 @@ use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProble
 use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::RuleCounts;
-use tradewind_model::reports::summary::{NodeDetails, RolloutStats, RuleSummary, TrafficSummary};
+use tradewind_model::reports::summary::{
+    BalanceChange, NodeDetails, RolloutStats, RuleSummary, TrafficSummary,
+};
 use tradewind_model::reports::traffic::{
     Attempts, RefusedClient, RequestStats, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
@@ -191,6 +193,13 @@ fn full_details() -> NodeDetails {
         has_waiting_rules: true,
         lacks_cpu: true,
         clients: vec![7, 1 << 23],
+        balance_changes: vec![(
+            RuleId::parse("shop").unwrap(),
+            BalanceChange {
+                at: WallTime(7),
+                text: "left fra: 410 ms against 95 ms in iad".to_owned(),
+            },
+        )],
         forbidden_targets: vec![(
             RuleId::parse("shop").unwrap(),
             "http://localhost:3000".to_owned(),

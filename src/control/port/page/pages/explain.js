@@ -4,7 +4,7 @@
 
 import { next } from "../base/commands.js";
 import { h, show, withCode } from "../base/dom.js";
-import { count, duration, isKnown, percent, regionName, shortUrl, visible } from "../base/format.js";
+import { count, duration, isKnown, percent, regionName, shortUrl, time, visible } from "../base/format.js";
 import { get } from "../base/requests.js";
 import { ruleLink } from "../base/tables.js";
 
@@ -45,7 +45,8 @@ function answer(found) {
     h("p", { class: isRefused ? "answer bad" : "answer" }, sentence(verdict.text)),
     verdict.next ? h("p", { class: "note" }, "Next: ", next(verdict.next)) : null,
     stepList(steps.filter((step) => step.result !== "skipped")),
-    verdict.forwarded ? [destinations(found), places(found), poolSources(found), targetProblems(found)] : null,
+    verdict.forwarded
+      ? [destinations(found), places(found), poolSources(found), targetProblems(found), changes(found)] : null,
     found.notes.map((note) => h("p", { class: "note" }, sentence(note))),
     skipped.length === 0 ? null : [h("h3", {}, "Filters that do not apply"), stepList(skipped)],
     rejected.length === 0 ? null : [
@@ -72,6 +73,10 @@ function places(found) {
   return (found.places ?? []).map(({ name, set, share, text }) => h("p", { class: "note" },
     `${shortUrl(set ? `${name} (${set})` : name)} gets ${percent(share)}: it ${visible(text)}.`));
 }
+
+/** The last changes in the rule's load balancing at a node. */
+const changes = (found) => (found.balanceChanges ?? []).map(({ at, text }) =>
+  h("p", { class: "note" }, `${time(at)}: ${visible(text)}.`));
 
 /** The targets that come from pools, by the rule that added them. */
 function poolSources(found) {

@@ -1,7 +1,7 @@
 // Where the requests of one rule go wrong: at which nodes, at which targets, and for which paths.
 
 import { h, name } from "../base/dom.js";
-import { count, duration, percent, regionName, shortUrl, someOf, sumOf, visible, words } from "../base/format.js";
+import { count, duration, percent, regionName, shortUrl, someOf, sumOf, time, visible, words } from "../base/format.js";
 import { failures, isTrouble, nodeLink, regionLink, ruleLink, shortened, sorted, state, table } from "../base/tables.js";
 import { targetLink, targetReason, targetRoles, targetStyle } from "../base/targets.js";
 import { mergedFlows } from "../graphics/matrix.js";
@@ -62,6 +62,15 @@ export function traitTable({ traits = [] }) {
     { title: "filter", cell: values("filter") },
     { title: "clients", cell: values("network") },
   ], [...Map.groupBy(traits, (it) => it.outcome)], { key: ([outcome]) => outcome });
+}
+
+/** When the nodes moved the rule's requests or changed their view of a target, and why. The newest first. */
+export function balanceChangeTable({ balanceChanges = [] }) {
+  return table("balance-changes", [
+    { title: "time", cell: ({ at }) => time(at) },
+    { title: "node", cell: ({ node }) => nodeLink(node) },
+    { title: "change", cell: ({ text }) => visible(text) },
+  ], balanceChanges.toReversed(), { key: ({ at, node, text }) => `${at} ${node} ${text}` });
 }
 
 export function targetTable(rule, { targets, flows }, data, ui) {

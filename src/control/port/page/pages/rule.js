@@ -13,7 +13,7 @@ import { tlsOfRule } from "./certificates.js";
 import { reach } from "./changes.js";
 import { ruleChart } from "./history.js";
 import { outcomeColumns } from "./losses.js";
-import { originTable, poolSources, targetTable, traitTable } from "./places.js";
+import { balanceChangeTable, originTable, poolSources, targetTable, traitTable } from "./places.js";
 import { problemTable } from "./problems.js";
 import { rollouts } from "./rollouts.js";
 import { internalRules, PASSED, ruleAction, ruleLabels, ruleMatch } from "./rules.js";
@@ -46,6 +46,7 @@ export function rulePage(id, fleet, ui) {
     section("By node and region", originTable(rule, own, ui)),
     section(stored?.rollout ? "Targets at the nodes with the old version" : "Targets",
       targetTable(rule, own, stored?.data, ui), poolSources(rule)),
+    section("Last changes in load balancing", balanceChangeTable(rule)),
     section("Worst paths and statuses", !rule.passes && traitTable(rule)),
     hasTraffic && liveSample(rule, fleet, ui),
     section("Pipeline", way(rule, own)),

@@ -1,0 +1,37 @@
+//! How a rule treats a target, as operators are told about it. No choice depends on it.
+
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
+
+use crate::choose::candidate::Candidate;
+
+/// How a rule treats a target.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Standing {
+    /// The target gets its share.
+    Normal,
+    /// It takes this multiple of the time of equally near targets, by the node's own measurements.
+    Slow(f64),
+    /// It has stopped answering.
+    Hanging,
+    /// It is ejected, or on trial after an ejection.
+    Ejected,
+    /// It fails its health check.
+    Down,
+}
+
+impl Standing {
+    /// The standing of a target. Only the latency policy `compares_speeds`.
+    pub fn of(target: &Candidate<'_>, compares_speeds: bool, now: Moment) -> Standing {
+        let slowness = &target.cell.address.slowness;
+        match target.availability(now) {
+            Availability::Down => Standing::Down,
+            Availability::Ejected | Availability::HalfOpen => Standing::Ejected,
+            _ if target.cell.is_reported_as_hanging(now) => Standing::Hanging,
+            _ if compares_speeds && slowness.is_slow() && slowness.samples() > 0 => {
+                Standing::Slow(slowness.factor())
+            }
+            _ => Standing::Normal,
+        }
+    }
+}
