@@ -3,9 +3,6 @@
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::sets::SetNumber;
 
-/// How many of a rule's last changes are kept.
-pub const KEPT_CHANGES: usize = 8;
-
 /// A change of the locality that a rule prefers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Move {

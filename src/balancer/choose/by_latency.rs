@@ -10,6 +10,7 @@ use super::draw::draw;
 use super::eligible::Eligible;
 use super::fitness::Fitness;
 use super::localities::{Localities, LocalityOffer};
+use super::names::is_one_name;
 use crate::estimate::Estimate;
 use crate::estimate::distance::is_nearby;
 use crate::state::selector::Selector;
@@ -114,7 +115,8 @@ impl Eligible<'_> {
 
         let mut in_use = localities.offers.iter().filter(|offer| cheapest.includes(offer));
         let first = in_use.next()?;
-        if !self.is_retry {
+        // A choice among the replicas of one name may be for a client that is bound to that name.
+        if !self.is_retry && !is_one_name(self.candidates) {
             localities.note_preference(first, &cheapest);
         }
         if in_use.next().is_none() {

@@ -13,7 +13,6 @@ use super::fitness::Fitness;
 use super::localities::{Localities, LocalityOffer};
 use crate::estimate::Estimate;
 use crate::estimate::distance::is_nearby;
-use crate::estimate::earned::SAMPLES_TO_JUDGE;
 use crate::estimate::locality::Locality;
 use crate::estimate::shared::SharedMoment;
 use crate::state::selector::{QUIET_INTERVAL_MS, Selector};
@@ -162,18 +161,17 @@ impl Localities<'_> {
         Some(offer.target)
     }
 
-    /// Pays for one of the first long shots at a locality. They do not wait for a full budget, if the
+    /// Pays for a long shot of a young rule. It does not wait for a full budget, if the
     /// extra round trip is short compared with the rule's requests.
     fn claim_early_shot(&self, offer: &LocalityOffer, cheapest: &Cheapest) -> bool {
         let (rule, locality) = self.source(offer);
         let durations = rule.total_durations();
-        let shots = locality.early_shots.load(Relaxed);
 
-        let is_claimed = shots < EARLY_SHOTS.min(durations.samples() / SAMPLES_TO_JUDGE)
+        let is_claimed = locality.earned.is_early_shot_due(durations)
             && 2.0 * (offer.estimate.net - cheapest.net) < durations.profile.load().median()
             && rule.spend(0.0);
         if is_claimed {
-            locality.early_shots.store(shots + 1, Relaxed);
+            locality.earned.early_shots.fetch_add(1, Relaxed);
             locality.backoff_ms.store(locality.backoff_ms.load().max(MIN_BACKOFF_MS));
         }
         is_claimed
@@ -256,9 +254,6 @@ const MAX_PAUSE_MS: f64 = 2_000.0;
 const MAX_SPARE_PAUSE_MS: f64 = 15_000.0;
 /// The best case for an unknown locality: its service time as a fraction of the rule's mean.
 const BEST_CASE_FRACTION: f64 = 0.25;
-/// How many long shots at a locality need no full budget. Each follows `SAMPLES_TO_JUDGE` samples. One
-/// is too few, because a faster locality often loses a single comparison.
-const EARLY_SHOTS: u32 = 2;
 /// The first pause between explorations of a locality that shows no sign of being better. The pause
 /// triples each time, up to `MAX_BACKOFF_MS`.
 const MIN_BACKOFF_MS: f64 = 10_000.0;

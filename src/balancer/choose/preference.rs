@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::summary::BalanceChange;
 use tradewind_model::rule::sets::SetNumber;
 
 use super::by_latency::Cheapest;
@@ -16,7 +17,7 @@ use super::localities::{Localities, LocalityOffer};
 use crate::estimate::distance::is_nearby;
 use crate::estimate::locality::{Locality, LocalityKey};
 use crate::estimate::shared::ms_between;
-use crate::moves::{KEPT_CHANGES, Move, MoveReason, Side};
+use crate::moves::{Move, MoveReason, Side};
 use crate::state::selector::Selector;
 
 impl Selector {
@@ -63,7 +64,7 @@ impl Localities<'_> {
         new.is_preferred.store(true, Relaxed);
 
         if let Some(found) = old.and_then(|old| self.describe(old, first, now)) {
-            if moves.len() == KEPT_CHANGES {
+            if moves.len() == BalanceChange::KEPT {
                 moves.remove(0);
             }
             moves.push(found);

@@ -3,10 +3,17 @@
 //! If the locality wins more than half of its explorations, they multiply until it has all of the
 //! requests, and its estimate soon follows. Otherwise they end after a few. A nearer locality must
 //! beat the rule's median, and a farther one its lower quartile, so returning is easier than leaving.
+//!
+//! A faster locality often loses its first comparison, so a young rule begins the test again whenever
+//! its samples have doubled.
+
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::moment::Moment;
 
 use super::durations::Durations;
+use super::fit::FEW_SAMPLES;
 use super::shared::{Float, SharedMoment};
 
 /// The explorations of one locality that the rule's budget need not pay for.
@@ -17,6 +24,8 @@ pub(crate) struct EarnedExplorations {
     claimed: SharedMoment,
     /// How much shorter the round trip was than that of the locality in use, at the last exploration.
     head_start_ms: Float,
+    /// How often the young rule has begun the test.
+    pub(crate) early_shots: AtomicU32,
 }
 
 impl EarnedExplorations {
@@ -28,6 +37,12 @@ impl EarnedExplorations {
     /// Whether the locality was farther away than the one in use, at the last exploration.
     pub(crate) fn is_farther(&self) -> bool {
         self.head_start_ms.load() < 0.0
+    }
+
+    /// Whether a young rule with these `usual` times should begin the test now.
+    pub(crate) fn is_early_shot_due(&self, usual: &Durations) -> bool {
+        let samples = usual.samples().unbounded_shr(self.early_shots.load(Relaxed));
+        usual.has_few_samples() && samples as usize >= FEW_SAMPLES
     }
 
     /// Takes one exploration, if there is one.
@@ -43,7 +58,7 @@ impl EarnedExplorations {
     /// Compares the service time of an exploration with the rule's `usual` times. `median_ms` is
     /// that of the locality's recent samples.
     pub(crate) fn judge(&self, begun: Moment, service_ms: f64, median_ms: f64, usual: &Durations) {
-        if usual.samples() < SAMPLES_TO_JUDGE {
+        if (usual.samples() as usize) < FEW_SAMPLES {
             return;
         }
 
@@ -69,8 +84,6 @@ impl EarnedExplorations {
     }
 }
 
-/// The samples that a rule needs to judge an exploration.
-pub(crate) const SAMPLES_TO_JUDGE: u32 = 12;
 /// The explorations that a response costs for each mean service time that it wastes.
 const LOSS_PER_MEAN: f64 = 3.0;
 /// The most explorations that a locality can save up.

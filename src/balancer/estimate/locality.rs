@@ -5,7 +5,7 @@
 //! the samples stay valid when the number of targets changes.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -69,8 +69,6 @@ pub(crate) struct Locality {
     pub(crate) worked: SharedMoment,
     /// The pause between explorations while the locality shows no sign of being better.
     pub(crate) backoff_ms: Float,
-    /// The long shots that have not waited for a full budget.
-    pub(crate) early_shots: AtomicU32,
     pub(crate) earned: EarnedExplorations,
     /// Whether a deployment has replaced all targets that the last choice found here.
     pub(crate) has_only_new_targets: AtomicBool,

@@ -75,7 +75,7 @@ impl Selector {
                 round_trip_ms: net,
                 samples: locality.history.hand_over(net.into(), self.memory_ms(), now),
                 backoff_ms: locality.backoff_ms.load() as f32,
-                early_shots: locality.early_shots.load(Relaxed),
+                early_shots: locality.earned.early_shots.load(Relaxed),
             }
         };
 
@@ -103,7 +103,7 @@ impl Selector {
             let locality = self.add_locality(location, at);
             locality.history.take_over(&saved.samples, at);
             locality.backoff_ms.store(f64::from(saved.backoff_ms).clamp(0.0, MAX_MS));
-            locality.early_shots.store(saved.early_shots, Relaxed);
+            locality.earned.early_shots.store(saved.early_shots, Relaxed);
         }
     }
 }

@@ -5,10 +5,11 @@ use std::assert_matches;
 use tradewind_model::reports::estimates::{
     LocalityEstimates, LocalitySample, ServiceTimes, TargetEstimates, TrafficEstimates,
 };
+use tradewind_model::reports::summary::BalanceChange;
 
 use super::*;
 use crate::explain::explain;
-use crate::moves::{KEPT_CHANGES, Move, MoveReason};
+use crate::moves::{Move, MoveReason};
 use crate::penalty_reason::PenaltyReason;
 use crate::prior::Prior;
 use crate::standing::Standing;
@@ -129,15 +130,15 @@ fn ejected_region_is_left_as_unavailable() {
 #[test]
 fn only_the_last_moves_are_kept() {
     let mut node = Node::connected();
-    for _ in 0..KEPT_CHANGES {
+    for _ in 0..BalanceChange::KEPT {
         node.serve(400, HEALTHY);
         node.serve(100, SLOW_REGION);
     }
 
     let moves = node.selector.take_moves();
 
-    assert_eq!(moves.len(), KEPT_CHANGES);
-    assert_eq!(moves[KEPT_CHANGES - 1].to.region, 2);
+    assert_eq!(moves.len(), BalanceChange::KEPT);
+    assert_eq!(moves[BalanceChange::KEPT - 1].to.region, 2);
 }
 
 #[test]

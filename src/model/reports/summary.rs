@@ -147,6 +147,11 @@ pub struct BalanceChange {
     pub text: String,
 }
 
+impl BalanceChange {
+    /// How many of a rule's last changes a node keeps.
+    pub const KEPT: usize = 8;
+}
+
 /// The stats of one node for a rule that is being rolled out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RolloutStats {

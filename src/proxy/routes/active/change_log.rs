@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tradewind_balancer::moves::KEPT_CHANGES;
 use tradewind_balancer::standing::Standing;
 use tradewind_model::reports::summary::BalanceChange;
 
@@ -18,7 +17,7 @@ pub(crate) struct ChangeLog {
 
 impl ChangeLog {
     pub(crate) fn push(&mut self, change: BalanceChange) {
-        if self.recent.len() == KEPT_CHANGES {
+        if self.recent.len() == BalanceChange::KEPT {
             self.recent.pop_front();
         }
         self.recent.push_back(change);
