@@ -242,7 +242,8 @@ fn anti_entropy_recovers_edit_after_lost_announcement() {
     let mut sim = outage(36);
     sim.faults.cuts.extend((0..20).map(|to| (3, to)));
     sim.write_at(3, vec![override_write("rule-7", "2"), override_write("new", "1")]);
-    sim.run(MS * 10);
+    // Wait for longer than a round trip, because a digest in flight delays the announcement.
+    sim.run(MS * 500);
     sim.faults.cuts.clear();
     let took = sim.run_until(SECOND * 5, |sim| have_equal_overrides(sim, 501));
     assert!(took.is_some() && (1..200).contains(&sim.counts.marks), "{:?}", sim.counts.marks);
