@@ -34,6 +34,8 @@ pub enum PenaltyReason {
     Reserve(f64),
     /// Only peers have measured the target, and found it slower. That may have been one cold response.
     Unconfirmed,
+    /// The target's last few responses were slower than those of equally near targets.
+    Suspected,
     /// Requests are queueing at the target.
     Queue,
     /// The target is healthy, but a farther target is faster.
@@ -110,7 +112,7 @@ impl PenaltyReason {
 
     /// Replaces a verdict on the speed of a target that this node has not measured.
     fn unless_hearsay(self, target: &Explained) -> PenaltyReason {
-        let is_speed = matches!(self, PenaltyReason::Slower(_) | PenaltyReason::Reserve(_));
+        let is_speed = matches!(self, PenaltyReason::Slower(_) | PenaltyReason::Suspected);
         if is_speed && target.is_from_peers { PenaltyReason::Unconfirmed } else { self }
     }
 
@@ -125,16 +127,15 @@ impl PenaltyReason {
             return Some(if fails { PenaltyReason::Failing } else { PenaltyReason::Refusing });
         }
 
-        let factor = cell.address.slowness.mean().exp();
-        PenaltyReason::of_slow(cell)
-            .or((factor * REDUCED_SHARE > 1.0).then_some(PenaltyReason::Slower(factor)))
+        let slowness = &cell.address.slowness;
+        let is_suspected = slowness.is_slow() || slowness.mean().exp() * REDUCED_SHARE > 1.0;
+        PenaltyReason::of_slow(cell).or(is_suspected.then_some(PenaltyReason::Suspected))
     }
 
-    /// Returns the penalty reason for a target that was clearly slower than its siblings at the
-    /// last choice.
+    /// Returns the penalty reason for a target that has proven to be slower than its siblings.
     fn of_slow(cell: &TargetCell) -> Option<PenaltyReason> {
         let slowness = &cell.address.slowness;
-        slowness.is_slow().then(|| PenaltyReason::Reserve(slowness.factor()))
+        slowness.is_proven().then(|| PenaltyReason::Reserve(slowness.factor()))
     }
 
     /// Derives the penalty reason from a target's availability, or else from the largest surcharge
@@ -175,6 +176,9 @@ impl fmt::Display for PenaltyReason {
                 "it hangs or has slowed down: its latest requests took at least {factor:.1} times as \
                  long as usual"
             ),
+            PenaltyReason::Slower(..1.1) => {
+                f.write_str("it responds slightly slower than is typical for the rules that use it")
+            }
             PenaltyReason::Slower(factor) => {
                 write!(
                     f,
@@ -186,6 +190,9 @@ impl fmt::Display for PenaltyReason {
                 "it is at least {factor:.1} times slower than nearby targets, so it is only used \
                  when those targets are busy"
             ),
+            PenaltyReason::Suspected => {
+                f.write_str("its last few responses were slow, which may be chance")
+            }
             PenaltyReason::Queue => f.write_str(
                 "it is busy: its latency increases with the number of in-flight requests",
             ),

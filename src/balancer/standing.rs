@@ -28,9 +28,7 @@ impl Standing {
             Availability::Down => Standing::Down,
             Availability::Ejected | Availability::HalfOpen => Standing::Ejected,
             _ if target.cell.is_reported_as_hanging(now) => Standing::Hanging,
-            _ if compares_speeds && slowness.is_slow() && slowness.samples() > 0 => {
-                Standing::Slow(slowness.factor())
-            }
+            _ if compares_speeds && slowness.is_proven() => Standing::Slow(slowness.factor()),
             _ => Standing::Normal,
         }
     }

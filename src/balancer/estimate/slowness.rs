@@ -22,6 +22,9 @@ pub(crate) struct Slowness {
     /// How far the mean was above that of the reference when they were last compared, or 0 if the
     /// target was not clearly slower.
     gap: Float,
+    /// How many samples in a row have borne out the gap.
+    confirmations: AtomicU32,
+    is_proven: AtomicBool,
     /// How many usual response times the target may waste while it warms up, once it has become slow.
     /// Responses at the usual speed earn this credit.
     credit: Float,
@@ -53,6 +56,12 @@ impl Slowness {
     /// Whether the target was clearly slower than its reference at the last choice.
     pub(crate) fn is_slow(&self) -> bool {
         self.gap.load() > 0.0
+    }
+
+    /// Whether the target is so surely slow that operators are told. A choice needs less evidence,
+    /// because the next test corrects it.
+    pub(crate) fn is_proven(&self) -> bool {
+        self.is_slow() && self.is_proven.load(Relaxed)
     }
 
     pub(crate) fn samples(&self) -> u32 {
@@ -91,6 +100,7 @@ impl Slowness {
     pub(crate) fn clear(&self) {
         self.samples.store(0, Relaxed);
         self.mean.store(0.0);
+        self.confirmations.store(0, Relaxed);
         self.gap.store(0.0);
     }
 
@@ -106,6 +116,10 @@ impl Slowness {
         if self.is_slow() {
             let wasted = (sample - usual).exp_m1().max(0.0);
             self.credit.store((self.credit.load() - wasted).max(0.0));
+
+            let confirms = sample > usual.midpoint(self.mean());
+            let confirmations = self.confirmations.load(Relaxed).saturating_add(1);
+            self.confirmations.store(if confirms { confirmations } else { 0 }, Relaxed);
         } else if sample < TOLERATED_SLOWNESS {
             self.credit.blend(MAX_CREDIT, 1.0 / f64::from(RECENT_SAMPLES));
             self.earned.store(now);
@@ -122,23 +136,29 @@ impl Slowness {
     /// Compares the target with the `reference` of its locality, and returns whether it is clearly
     /// slower.
     pub(crate) fn compare(&self, reference: Option<&Slowness>) -> bool {
-        let gap = reference.map_or(0.0, |reference| {
+        let (gap, least) = reference.map_or((0.0, 0.0), |reference| {
             if self.samples() == 0 && self.mean() == 0.0 {
                 // Start level with the reference, which may be far from the rules' medians.
                 self.mean.store(reference.mean().min(0.0));
             }
-            let gap = self.mean() - reference.mean();
 
             // Use the noise of the reference, because a slowdown raises a target's own variance.
             let noise = NOISE_DEVIATIONS * reference.variance.load().sqrt();
-            if gap > noise.max(TOLERATED_SLOWNESS) { gap } else { 0.0 }
+            (self.mean() - reference.mean(), noise.max(TOLERATED_SLOWNESS))
         });
 
         // Write only if necessary, because all traffic threads read this cache line.
-        if gap > 0.0 || self.is_slow() {
+        if gap > least {
+            // A proof takes twice the gap, or further samples that confirm it.
+            let weight = (1.0 + f64::from(self.confirmations.load(Relaxed))).sqrt();
+            let is_proven = self.samples() > 0 && weight * gap > 2.0 * least;
+            self.is_proven.store(is_proven || self.is_proven(), Relaxed);
             self.gap.store(gap);
+        } else if self.is_slow() {
+            self.confirmations.store(0, Relaxed);
+            self.gap.store(0.0);
         }
-        gap > 0.0
+        gap > least
     }
 
     /// Whether the target has only just become slow. It may have been restarted or reloaded

@@ -2,6 +2,7 @@
 
 use std::assert_matches;
 
+use rand::RngExt;
 use tradewind_model::reports::estimates::{
     LocalityEstimates, LocalitySample, ServiceTimes, TargetEstimates, TrafficEstimates,
 };
@@ -174,6 +175,32 @@ fn cold_sample_of_a_neighbour_is_no_verdict() {
     exchange(&node.cells[0], &node.selector, &mut node.now, 71.0, SUCCESS);
     node.pick();
     assert_eq!(PenaltyReason::of_target(&node.cells[0], node.now), None);
+}
+
+/// Sends requests with log-normal times, and returns after each whether a target is called slow.
+fn called_slow(node: &mut Node, sigma: f64, medians_ms: [f64; 4]) -> impl Iterator<Item = bool> {
+    std::iter::repeat_with(move || {
+        let at = node.pick();
+        let normal = (0..12).map(|_| node.rng.random::<f64>()).sum::<f64>() - 6.0;
+        let took = ROUND_TRIPS_MS[at] + medians_ms[at] * (sigma * normal).exp();
+        exchange(&node.cells[at], &node.selector, &mut node.now, took, SUCCESS);
+
+        let standing = |cell| Standing::of(&Candidate::new(cell), true, node.now);
+        node.cells.iter().any(|cell| matches!(standing(cell), Standing::Slow(_)))
+    })
+}
+
+#[test]
+fn only_a_slow_target_is_called_slow() {
+    for sigma in [0.3, 0.7] {
+        let mut node = Node::connected();
+
+        let called: Vec<_> = called_slow(&mut node, sigma, HEALTHY).take(5_000).collect();
+        let alarms = called.array_windows().filter(|[old, new]| *new && !old).count();
+        assert!(alarms <= 2, "{alarms} false alarms with a spread of {sigma}");
+
+        assert!(called_slow(&mut node, sigma, [280.0, 70.0, 70.0, 70.0]).take(500).any(|it| it));
+    }
 }
 
 #[test]

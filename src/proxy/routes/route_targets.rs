@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tradewind_balancer::hash::quick;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Rule, Target};
@@ -52,4 +53,9 @@ impl RouteTargets for ActiveRoute {
         let Some(Rule { action, pools, .. }) = joined else { return self.rule.clone() };
         Arc::new(Rule { action: action.clone(), pools: pools.clone(), ..Rule::clone(&self.rule) })
     }
+}
+
+/// The number by which the balancer knows a region.
+pub(crate) fn region_hash(region: &str) -> u32 {
+    quick(region.to_lowercase().as_bytes())
 }

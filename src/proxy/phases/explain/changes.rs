@@ -16,7 +16,7 @@ use tradewind_model::text::plural::plural;
 use tradewind_telemetry::clock::Clock;
 
 use crate::routes::active::{ActiveRoute, Upstream};
-use crate::routes::route_targets::RouteTargets;
+use crate::routes::route_targets::{RouteTargets, region_hash};
 
 /// The last changes of a rule, the oldest first.
 pub fn of_rule(route: &ActiveRoute, clock: Clock) -> Vec<BalanceChange> {
@@ -114,7 +114,7 @@ fn move_text(route: &ActiveRoute, moved: &Move) -> String {
     let set =
         route.payload.upstreams.iter().position(|it| it.set.is_some() && it.set == moved.to.set);
     let set = set.map(|at| format!("set {} ", SetName::of_target(route.target(at))));
-    let names = [&moved.from, &moved.to].map(|side| name(route, side));
+    let names = [name(route, &moved.from, &moved.to), name(route, &moved.to, &moved.from)];
     set.unwrap_or_default() + &described(moved, names)
 }
 
@@ -140,7 +140,7 @@ fn described(moved: &Move, [from, to]: [String; 2]) -> String {
         (MoveReason::Errors(share), _) => {
             format!("at least {:.0} % of its requests end in errors", (100.0 * share).max(1.0))
         }
-        (MoveReason::Hangs, _) => "its targets stopped responding".to_owned(),
+        (MoveReason::Hangs, _) => "its latest requests are unanswered".to_owned(),
         (MoveReason::SlowStart, _) => "its targets are in their slow start".to_owned(),
         (MoveReason::Unavailable, _) | (_, None) => {
             "its targets are unavailable, full or of a later priority".to_owned()
@@ -149,10 +149,14 @@ fn described(moved: &Move, [from, to]: [String; 2]) -> String {
     format!("left {from} for {to}: {why}")
 }
 
-fn name(route: &ActiveRoute, side: &Side) -> String {
-    let in_region = |it: &Upstream| side.region != 0 && it.known.cell.region() == side.region;
-    match route.payload.upstreams.iter().position(in_region).map(|at| &route.target(at).region) {
+fn name(route: &ActiveRoute, side: &Side, other: &Side) -> String {
+    // Rules share their targets, so only another rule may have named the region.
+    let mut regions = (0..route.payload.upstreams.len()).map(|at| &route.target(at).region);
+    match regions.find(|region| !region.is_empty() && region_hash(region) == side.region) {
         Some(region) if side.is_own_zone => format!("the node's zone of {region}"),
+        Some(region) if other.is_own_zone && other.region == side.region => {
+            format!("the other zones of {region}")
+        }
         Some(region) => region.clone(),
         None => format!("the locality {:.0} ms away", side.net_ms),
     }

@@ -18,6 +18,7 @@ use crate::routes::active::{KnownTarget, ResolvedName, TargetList, Upstream};
 use crate::routes::checks::HostCheck;
 use crate::routes::elections::Owner;
 use crate::routes::last_error::LastError;
+use crate::routes::route_targets::region_hash;
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
 use crate::upstream::endpoint::{Endpoint, RelayFallback, TargetKey};
 use crate::upstream::names::Replica;
@@ -150,7 +151,7 @@ impl RoutesState {
         // Apply this rule's settings for the target.
         known.endpoint.learned.idle_limit.set_configured(target.idle_timeout);
         if !target.region.is_empty() {
-            known.cell.set_region(quick(target.region.to_lowercase().as_bytes()));
+            known.cell.set_region(region_hash(&target.region));
         }
         if let Some(hint) = target.latency_hint {
             known.cell.hint(hint);
