@@ -308,7 +308,7 @@ impl TargetCell {
 }
 
 impl Attempt {
-    fn after(&self, ms: f64) -> Moment {
+    pub(super) fn after(&self, ms: f64) -> Moment {
         Moment::from_nanos(self.begun.as_nanos().saturating_add((ms * 1e6) as u64))
     }
 }

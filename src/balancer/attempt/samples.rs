@@ -72,12 +72,13 @@ impl TargetCell {
         let now = attempt.begun;
         let is_typical = self.address.is_typical(locality, now);
 
-        let (in_flight, overdue) = (self.concurrency(rule), self.overdue_at(attempt));
+        let in_flight = self.concurrency(rule);
+        let stalled = attempt.after(attempt.profile.stalled_after(self.net_ms()));
         let add = |locality: &Locality, of: &Selector, member: u16| {
             let is_due = locality.history.newest.claim(of.by_latency().interval_ms(), now);
             let may_add = member == 0 || rule.may_add_to(of, now);
             (is_due && is_typical && may_add).then(|| {
-                of.by_latency().stall.expect_answer(overdue);
+                of.by_latency().stall.expect_answer(stalled);
                 locality.history.add(in_flight, member, now)
             })
         };
@@ -86,6 +87,12 @@ impl TargetCell {
         attempt.group_entry =
             in_group(locality, rule, |locality, group| add(locality, group, rule.member_number()))
                 .flatten();
+
+        let is_usual = |locality: &Locality, of: &Selector| locality.is_usual(of.by_latency());
+        attempt.began_as_usual = [
+            attempt.is_measured && is_usual(locality, rule),
+            attempt.group_entry.is_some() && in_group(locality, rule, is_usual) == Some(true),
+        ];
     }
 
     /// Learns from a good response head whether the target and its locality work.
@@ -149,7 +156,7 @@ impl TargetCell {
         let is_typical = !attempt.has_lost && !self.address.is_cold(locality, attempt.begun);
         self.address.count_response();
 
-        let learn = |locality: &Locality, rule: &Selector, is_measured: bool| {
+        let learn = |locality: &Locality, rule: &Selector, is_measured: bool, began_as_usual| {
             // Discard the locality's samples if an exploration is much faster than they are,
             // because the locality has then recovered. Any request of a quiet rule counts, or the
             // slow samples of a locality that stayed in use would outweigh new ones for minutes.
@@ -170,17 +177,14 @@ impl TargetCell {
             let is_long_shot = attempt.is_exploration && locality.earned.is_farther();
             let is_usual = is_typical && !is_long_shot;
             if is_measured && is_usual && !locality.history.is_obsolete(attempt.begun) {
-                locality.sample_for_rule(service_ms, rule.by_latency(), now);
+                locality.sample_for_rule(service_ms, began_as_usual, rule.by_latency(), now);
             }
         };
         let is_first = durations.mean() == 0.0;
-        learn(locality, rule, attempt.is_measured);
+        learn(locality, rule, attempt.is_measured, attempt.began_as_usual[0]);
         in_group(locality, rule, |locality, group| {
-            learn(
-                locality,
-                group,
-                attempt.group_entry.is_some() || is_first && rule.resembles(group),
-            );
+            let is_measured = attempt.group_entry.is_some() || is_first && rule.resembles(group);
+            learn(locality, group, is_measured, attempt.began_as_usual[1]);
         });
     }
 

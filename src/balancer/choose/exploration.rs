@@ -138,7 +138,10 @@ impl Localities<'_> {
         };
 
         let mut possible = self.unused(cheapest).filter(could_win);
-        if let Some(offer) = possible.clone().find(|offer| self.claim_early_shot(offer, cheapest)) {
+        let nearest = possible.clone().min_by(|a, b| a.estimate.net.total_cmp(&b.estimate.net))?;
+        let mut next =
+            possible.clone().filter(|it| is_nearby(it.estimate.net, nearest.estimate.net));
+        if let Some(offer) = next.find(|offer| self.claim_early_shot(offer, cheapest)) {
             return Some(offer.target);
         }
 
@@ -152,17 +155,21 @@ impl Localities<'_> {
 
         for (rule, locality) in self.payers(offer) {
             rule.add_to_budget(-1.0);
-            // Back off only while the locality shows no sign of being better.
-            if !locality.may_be_fastest(self.time_to_beat(rule)) {
-                let backoff_ms = 3.0 * locality.backoff_ms.load();
-                locality.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
-            }
+            self.back_off(rule, locality);
         }
         Some(offer.target)
     }
 
-    /// Pays for a long shot of a young rule. It does not wait for a full budget, if the
-    /// extra round trip is short compared with the rule's requests.
+    /// Lengthens the pause before the next long shot, unless the locality shows signs of being better.
+    fn back_off(&self, rule: &Selector, locality: &Locality) {
+        if !locality.may_be_fastest(self.time_to_beat(rule)) {
+            let backoff_ms = 3.0 * locality.backoff_ms.load();
+            locality.backoff_ms.store(backoff_ms.clamp(MIN_BACKOFF_MS, MAX_BACKOFF_MS));
+        }
+    }
+
+    /// Pays for a young rule's long shot at the next nearest locality. It does not wait for a full
+    /// budget, if the extra round trip is short compared with the rule's requests.
     fn claim_early_shot(&self, offer: &LocalityOffer, cheapest: &Cheapest) -> bool {
         let (rule, locality) = self.source(offer);
         let durations = rule.total_durations();
@@ -172,7 +179,7 @@ impl Localities<'_> {
             && rule.spend(0.0);
         if is_claimed {
             locality.earned.early_shots.fetch_add(1, Relaxed);
-            locality.backoff_ms.store(locality.backoff_ms.load().max(MIN_BACKOFF_MS));
+            self.back_off(rule, locality);
         }
         is_claimed
     }

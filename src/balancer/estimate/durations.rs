@@ -76,6 +76,12 @@ impl Profile {
         ROUND_TRIPS * net_ms + MIN_OVERDUE_MS.max(OVERDUE_FACTOR * self.longest_usual())
     }
 
+    /// The time after which a rule without any response has stalled. It needs no margin, because a
+    /// stall blames no target.
+    pub(crate) fn stalled_after(&self, net_ms: f64) -> f64 {
+        MIN_OVERDUE_MS.max(net_ms + self.longest_usual())
+    }
+
     /// The time within which a response is considered prompt. It is at least twice the median, so
     /// at least half of all responses are prompt.
     pub(crate) fn prompt_within(&self, net_ms: f64) -> f64 {
@@ -85,7 +91,7 @@ impl Profile {
     /// The time after which even a cold target should have responded, or `None` while the profile
     /// is unknown.
     pub(crate) fn hopeless_after(&self, net_ms: f64) -> Option<f64> {
-        let least = MIN_OVERDUE_MS.max(net_ms + self.longest_usual());
+        let least = self.stalled_after(net_ms);
         self.is_known().then(|| least.max(HOPELESS_FACTOR * (net_ms + self.median())))
     }
 }
@@ -181,10 +187,14 @@ impl Durations {
         ms > LONG_POLL_MS + LONG_POLL_MEDIANS * self.profile.load().median()
     }
 
-    /// Whether long polls are normal for the rule, which means more than 1.5 % of its samples. A
-    /// smaller share may come from a faulty locality that has not been noticed yet.
+    /// The longest time that is normal for the rule, because 1.5 % of its samples reach it. A smaller
+    /// share may come from a faulty locality that has not been noticed yet.
+    pub(super) fn longest_known(&self) -> f64 {
+        self.quantile(0.985)
+    }
+
     pub(super) fn has_long_polls(&self) -> bool {
-        self.is_long_poll(self.quantile(0.985))
+        self.is_long_poll(self.longest_known())
     }
 
     /// Returns the cumulative hazard function. It maps a time to the negative logarithm of the

@@ -193,19 +193,31 @@ impl Locality {
 
     /// Adds a service time to the rule's distribution, which should describe the best locality.
     ///
-    /// The times of a clearly slower locality are ignored, unless all localities are slow.
-    pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &LatencyState, now: Moment) {
+    /// While a long request is open, it makes its own locality look slow. It is therefore enough that
+    /// it `began_as_usual`, if the rule is known to have such requests. Without them, the distribution
+    /// would be too fast, and any locality in use would look slow beside it.
+    pub(crate) fn sample_for_rule(
+        &self,
+        service_ms: f64,
+        began_as_usual: bool,
+        rule: &LatencyState,
+        now: Moment,
+    ) {
+        let is_known = || service_ms <= TOLERANCE * rule.durations.longest_known();
+        if self.is_usual(rule) || began_as_usual && is_known() {
+            rule.durations.add(service_ms, now);
+        }
+    }
+
+    /// Whether the locality's times are the rule's usual ones. Those of a clearly slower locality are
+    /// not, unless all localities are slow.
+    pub(crate) fn is_usual(&self, rule: &LatencyState) -> bool {
         let Fit { level, is_undecided, .. } = **self.fit.load();
-        let is_usual = match self.best_other(rule) {
+        match self.best_other(rule) {
             Some(other) if has_common_cause(level, other, rule.durations.mean()) => true,
             Some(other) if level > TOLERANCE * other => false,
-            // Skip the sample while a change is suspected. A rule with few samples would otherwise
-            // accept the new times as usual before the change is proven.
+            // A rule with few samples must not accept new times as usual before the change is proven.
             _ => !is_undecided,
-        };
-
-        if is_usual {
-            rule.durations.add(service_ms, now);
         }
     }
 

@@ -6,11 +6,12 @@
 //!
 //! `world` serves the requests, and `node` and `other_proxies` choose the pods. The other modules
 //! send requests: `sweep` varies the speeds of single pods, `services` imitates the operation of real
-//! services, and `young` measures the first requests of a rule.
+//! services, `steady` has equal regions, and `young` measures the first requests of a rule.
 
 mod node;
 mod other_proxies;
 mod services;
+mod steady;
 mod sweep;
 mod world;
 mod young;

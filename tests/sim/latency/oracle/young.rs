@@ -11,13 +11,13 @@ use crate::latency::traffic::Service;
 
 const ROUND_TRIPS_MS: [f64; 3] = [0.5, 20.0, 90.0];
 const PODS: usize = 3;
-const MEAN_MS: f64 = 70.0;
 const LOAD: f64 = 0.15;
 
 /// A new rule whose own region is `slowness` times as slow from some time on.
 #[derive(Clone, Copy, Debug)]
 struct Start {
     rate: f64,
+    mean_ms: f64,
     sigma: f64,
     slowness: f64,
     /// The requests before the region becomes slow, on average. They are not measured.
@@ -27,7 +27,8 @@ struct Start {
 
 impl Start {
     fn run(&self, policy: Policy, seed: u64) -> Vec<Answer> {
-        let workers = (self.rate * MEAN_MS / 1e3 / LOAD / PODS as f64).round().max(8.0) as usize;
+        let workers =
+            (self.rate * self.mean_ms / 1e3 / LOAD / PODS as f64).round().max(8.0) as usize;
         let pod = |at| {
             let region = at / PODS;
             Pod { region, round_trip_ms: ROUND_TRIPS_MS[region], workers, ..Pod::default() }
@@ -46,8 +47,9 @@ impl Start {
         while remaining > 0 {
             let is_measured = world.now_ms >= slow_from_ms;
             remaining -= usize::from(is_measured);
-            let work_ms = Service::LogNormal { mean: MEAN_MS, sigma: self.sigma }.draw(clients);
-            world.request(Request { node, rule: 0, work_ms, mean_ms: MEAN_MS, is_measured });
+            let work_ms =
+                Service::LogNormal { mean: self.mean_ms, sigma: self.sigma }.draw(clients);
+            world.request(Request { node, rule: 0, work_ms, mean_ms: self.mean_ms, is_measured });
             world.wait_until(world.now_ms + draw_pause_ms(self.rate, clients));
         }
         world.answers()
@@ -67,10 +69,11 @@ impl Start {
 #[test]
 fn young_rule_leaves_region_that_was_always_slow() {
     let mut findings = Findings::default();
-    for rate in [0.01, 0.1, 1.0, 10.0] {
-        let start = Start { rate, sigma: 0.7, slowness: 3.0, healthy: 0, measured: 250 };
+    // A mean of 89 ms is a median of 70 ms, at which the third region is worth a try as well.
+    for (rate, mean_ms) in [(0.01, 70.0), (0.1, 70.0), (1.0, 70.0), (10.0, 70.0), (2.0, 89.0)] {
+        let start = Start { rate, mean_ms, sigma: 0.7, slowness: 3.0, healthy: 0, measured: 250 };
         let regrets = seeds(16, 200).map(|seed| start.regret(seed));
-        findings.require(&format!("regret at {rate}/s"), regrets, 0.0..0.5);
+        findings.require(&format!("regret at {rate}/s and {mean_ms} ms"), regrets, 0.0..0.5);
     }
     findings.assert_none();
 }
@@ -79,7 +82,8 @@ fn young_rule_leaves_region_that_was_always_slow() {
 fn young_quiet_rule_leaves_region_that_becomes_slow() {
     let mut findings = Findings::default();
     for (healthy, sigma) in [(4, 0.3), (10, 0.3), (10, 0.7), (30, 0.3), (30, 0.7), (200, 0.7)] {
-        let start = Start { rate: 0.05, sigma, slowness: 5.0, healthy, measured: 15 };
+        let start =
+            Start { rate: 0.05, mean_ms: 70.0, sigma, slowness: 5.0, healthy, measured: 15 };
         let left = seeds(16, 200).map(|seed| start.left(seed));
         findings.require(&format!("{start:?}"), left, 0.33..1.0);
     }
@@ -91,7 +95,8 @@ fn young_rule_stays_in_healthy_region() {
     let mut findings = Findings::default();
     for rate in [0.1, 10.0] {
         for sigma in [0.3, 0.7, 1.5] {
-            let start = Start { rate, sigma, slowness: 1.0, healthy: 0, measured: 250 };
+            let start =
+                Start { rate, mean_ms: 70.0, sigma, slowness: 1.0, healthy: 0, measured: 250 };
             let left = seeds(16, 200).map(|seed| start.left(seed));
             findings.require(&format!("{start:?}"), left, 0.0..0.05);
         }

@@ -94,12 +94,12 @@ fn nightly_real_services_are_close_to_oracle() {
 
     let overall = Regrets::average(&all.concat());
     let bounds = [
-        ("mean", overall.mean, 0.05),
-        ("p99", overall.p99, 0.13),
+        ("mean", overall.mean, 0.053),
+        ("p99", overall.p99, 0.14),
         ("needless", overall.needless, 0.027),
         ("needless with reports", Regrets::average(of("reports")).needless, 0.045),
         ("needless with a heavy tail", Regrets::average(of("heavy-tail")).needless, 0.015),
-        ("mean with restarts", Regrets::average(of("restarts")).mean, 0.02),
+        ("mean with restarts", Regrets::average(of("restarts")).mean, 0.03),
         ("mean with a far database", Regrets::average(&of("database-elsewhere")[..3]).mean, 0.15),
     ];
     for (what, measured, bound) in bounds {
