@@ -10,7 +10,7 @@
 //! | [`evidence`] | Whether a silence is reason enough to move users or to end connections. |
 //! | [`path_health`] | Whether the direct path, a relay or a parent reaches a target. |
 //! | [`relays`], [`parents`] | Which relay a request passes through, and which parent a cache miss goes to. |
-//! | [`moves`], [`standing`] | What operators are told about these decisions. |
+//! | [`moves`], [`condition`] | What operators are told about these decisions. |
 //! | [`role`] | Which of several claimants holds an exclusive role. |
 //!
 //! A node keeps a [`TargetCell`] for each target and a [`Selector`] for each rule, which its
@@ -92,7 +92,7 @@
 //! a prior, the node uses the target's latency hint. A target without either receives one request
 //! at a time until it has answered, except that a rule's first page view stays in its region.
 //! Distances come from connections, including those of health checks, so a far target needs no
-//! request. A hot restart passes the estimates on (`state/hand_over.rs`).
+//! request. A hot restart passes the estimates on (`state/saved.rs`).
 //!
 //! # Terms
 //!
@@ -178,6 +178,7 @@ mod estimate;
 mod state;
 
 pub mod budget;
+pub mod condition;
 pub mod distance_hints;
 pub mod evidence;
 pub mod explain;
@@ -189,7 +190,6 @@ pub mod penalty_reason;
 pub mod plan;
 pub mod relays;
 pub mod role;
-pub mod standing;
 pub mod sticky;
 
 #[doc(hidden)]

@@ -1258,7 +1258,7 @@ components:
       type: object
     BalanceChange:
       description: >-
-        A change of the locality that a rule prefers at a node, or of the standing of
+        A change of the locality that a rule prefers at a node, or of the condition of
         one of its targets.
       properties:
         at:

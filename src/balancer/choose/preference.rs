@@ -75,10 +75,12 @@ impl Localities<'_> {
     fn describe(&self, old: &Locality, new: &LocalityOffer, at: Moment) -> Option<Move> {
         let (from, to) = (old.location, new.locality.location);
         let offer = self.offers.iter().find(|offer| offer.locality.location == from);
-        let is_same_region =
-            from.region != 0 && (from.region, from.is_own_zone) == (to.region, to.is_own_zone);
-        let was_guessed = ms_between(old.created.load(), old.seen.load()) < UNUSED_MS;
-        if offer.is_none() && (is_same_region || was_guessed && from.net == 0.0) {
+        let region = |it: &LocalityKey| (it.region, it.is_own_zone);
+        let is_same_region = from.region != 0 && region(&from) == region(&to);
+        let was_guessed = from.net == 0.0
+            && ms_between(old.created.load(), old.seen.load()) < UNUSED_MS
+            && self.offers.iter().any(|it| it.locality.location.region == from.region);
+        if offer.is_none() && (is_same_region || was_guessed) {
             return None;
         }
 

@@ -133,7 +133,7 @@ impl Durations {
         self.profile.store(Profile::new(median, upper_quantile, total.into()));
     }
 
-    pub(crate) fn hand_over(&self) -> ServiceTimes {
+    pub(crate) fn save(&self) -> ServiceTimes {
         let used = (0..).zip(self.counts()).filter(|(_, count)| *count > 0.0);
         let (times_ms, counts) =
             used.map(|(at, count)| (time_at(f64::from(at) + 0.5) as f32, count as u32)).unzip();
@@ -142,7 +142,7 @@ impl Durations {
     }
 
     /// Fills an empty distribution.
-    pub(crate) fn take_over(&self, saved: &ServiceTimes, now: Moment) {
+    pub(crate) fn restore(&self, saved: &ServiceTimes, now: Moment) {
         let mut total = 0;
         for (ms, count) in saved.times_ms.iter().zip(&saved.counts) {
             let count = (*count).min(MAX_SAMPLES - total);

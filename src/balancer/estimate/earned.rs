@@ -70,8 +70,8 @@ impl EarnedExplorations {
             let means = (service_ms - head_start_ms.max(0.0)) / usual.mean();
             -LOSS_PER_MEAN * (means - 1.0).max(0.0)
         } else {
-            // A fast response is no news from a locality that is avoided for its slow tail, so it
-            // starts no run there.
+            // A locality that is avoided for its slow tail has fast responses anyway, so these
+            // start no run there.
             let is_news = !is_nearer || median_ms > to_beat || self.claimed.load() >= begun;
             if is_news { 2.0 } else { 0.0 }
         };

@@ -101,17 +101,11 @@ impl Fit {
 
         // Measure the slope: the covariance of time and load, divided by the variance of the load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
-
-        // Its noise is at least that of the samples at unusual loads, or a few slow requests among
-        // them would tilt the line.
-        let term = |it: &&LatencySample| ((it.ms - mean) * (it.load - load)).powi(2);
-        let slope_noise =
-            (noise / spread).max(samples.iter().map(term).sum::<f64>() / (count * spread).powi(2));
         let slope_from = |assumed, standard_errors: f64| {
             discount_noise(
                 assumed,
                 (product - mean * load) / spread,
-                standard_errors * standard_errors * slope_noise,
+                standard_errors * standard_errors * noise / spread,
             )
         };
 

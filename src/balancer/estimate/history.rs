@@ -110,12 +110,7 @@ impl LocalityHistory {
     }
 
     /// The completed requests among the `samples`, oldest first.
-    pub(crate) fn hand_over(
-        &self,
-        net_ms: f64,
-        memory_ms: f64,
-        now: Moment,
-    ) -> Vec<LocalitySample> {
+    pub(crate) fn save(&self, net_ms: f64, memory_ms: f64, now: Moment) -> Vec<LocalitySample> {
         let ended = self.samples(net_ms, memory_ms, now).into_iter().rev().filter(|it| it.is_exact);
         let saved = |LatencySample { ms, load, member, .. }| LocalitySample {
             service_ms: ms as f32,
@@ -126,7 +121,7 @@ impl LocalityHistory {
     }
 
     /// Adds the requests of a predecessor, as if they had begun at the earliest possible moment.
-    pub(crate) fn take_over(&self, samples: &[LocalitySample], now: Moment) {
+    pub(crate) fn restore(&self, samples: &[LocalitySample], now: Moment) {
         for (nanos, sample) in (1..).zip(samples) {
             let begun = Moment::from_nanos(nanos);
             let time = Time::Exactly(f64::from(sample.service_ms).clamp(MIN_SERVICE_MS, MAX_MS));

@@ -32,7 +32,7 @@ pub(crate) struct LatencyState {
     /// The service times to the end of the response.
     pub(crate) durations: Durations,
     pub(crate) stall: Stall,
-    /// The last changes of the preferred locality that nobody has taken yet.
+    /// The last changes of the preferred locality that have not been reported yet.
     pub(crate) moves: Mutex<Vec<Move>>,
 }
 

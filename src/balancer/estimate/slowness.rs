@@ -79,7 +79,7 @@ impl Slowness {
     }
 
     /// The fields of the estimates that describe the slowness.
-    pub(crate) fn hand_over(&self) -> TargetEstimates {
+    pub(crate) fn save(&self) -> TargetEstimates {
         TargetEstimates {
             slowness: self.mean() as f32,
             slowness_variance: self.variance.load() as f32,
@@ -88,7 +88,7 @@ impl Slowness {
         }
     }
 
-    pub(crate) fn take_over(&self, estimates: &TargetEstimates) {
+    pub(crate) fn restore(&self, estimates: &TargetEstimates) {
         if estimates.samples > 0 {
             self.samples.store(estimates.samples, Relaxed);
             self.mean.store(f64::from(estimates.slowness).clamp(-MAX_SLOWNESS, MAX_SLOWNESS));

@@ -104,17 +104,17 @@ impl Selector {
 
 impl RuleGroup {
     /// The estimates for a successor, if several rules have had requests.
-    pub fn hand_over(&self, now: Moment) -> Option<TrafficEstimates> {
-        (self.members.load(Relaxed) > 1).then(|| self.combined.hand_over(now))
+    pub fn save(&self, now: Moment) -> Option<TrafficEstimates> {
+        (self.members.load(Relaxed) > 1).then(|| self.combined.save(now))
     }
 
     /// Starts from the estimates of a predecessor, unless the group already has members.
-    pub fn take_over(&self, estimates: &TrafficEstimates, at: Moment) {
+    pub fn restore(&self, estimates: &TrafficEstimates, at: Moment) {
         // Count the earlier members, so that the first rule with a request follows the group.
         let samples = estimates.localities.iter().flat_map(|locality| &locality.samples);
         let members = samples.map(|sample| u32::from(sample.member)).fold(1, u32::max);
         if self.members.compare_exchange(0, members, Relaxed, Relaxed).is_ok() {
-            self.combined.take_over(estimates, at);
+            self.combined.restore(estimates, at);
         }
     }
 

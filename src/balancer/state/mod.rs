@@ -9,9 +9,9 @@ pub(crate) mod cell;
 pub(crate) mod departures;
 pub(crate) mod ejection;
 pub(crate) mod group;
-mod hand_over;
 pub(crate) mod readings;
 pub(crate) mod rule_cells;
+mod saved;
 pub(crate) mod selector;
 
 pub mod prior;

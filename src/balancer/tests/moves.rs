@@ -9,11 +9,11 @@ use tradewind_model::reports::estimates::{
 use tradewind_model::reports::summary::BalanceChange;
 
 use super::*;
+use crate::condition::Condition;
 use crate::explain::explain;
 use crate::moves::{Move, MoveReason};
 use crate::penalty_reason::PenaltyReason;
 use crate::prior::Prior;
-use crate::standing::Standing;
 
 const ROUND_TRIPS_MS: [f64; 4] = [1.0, 1.0, 25.0, 25.0];
 
@@ -51,9 +51,9 @@ impl Node {
     fn successor(&self) -> Node {
         let next = Node::new();
         for (old, new) in self.cells.iter().zip(&next.cells) {
-            new.take_over(&old.hand_over(0, self.now).unwrap(), next.now);
+            new.restore(&old.save(0, self.now).unwrap(), next.now);
         }
-        next.selector.take_over(&self.selector.hand_over(self.now), next.now);
+        next.selector.restore(&self.selector.save(self.now), next.now);
         next
     }
 
@@ -125,7 +125,7 @@ fn ejected_region_is_left_as_unavailable() {
     }
 
     assert_matches!(node.selector.take_moves()[..], [Move { reason: MoveReason::Unavailable, .. }]);
-    assert_eq!(Standing::of(&Candidate::new(&node.cells[0]), true, node.now), Standing::Ejected);
+    assert_eq!(Condition::of(&Candidate::new(&node.cells[0]), true, node.now), Condition::Ejected);
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn only_the_last_moves_are_kept() {
 }
 
 #[test]
-fn measuring_a_guessed_distance_is_no_move() {
+fn measuring_a_guessed_distance_is_not_a_move() {
     let mut node = Node::new();
     node.cells = [0; 4].map(|_| TargetCell::new(None));
     node.pick();
@@ -156,7 +156,7 @@ fn measuring_a_guessed_distance_is_no_move() {
 }
 
 #[test]
-fn cold_sample_of_a_neighbour_is_no_verdict() {
+fn cold_sample_of_a_neighbour_is_not_a_verdict() {
     let mut node = Node::connected();
     for (cell, svc_ms) in node.cells.iter().zip([200.0, 70.0, 70.0, 70.0]) {
         cell.import(&Prior { net_ms: 1.0, svc_ms, err: 0.0, age: Duration::ZERO }, node.now);
@@ -170,7 +170,7 @@ fn cold_sample_of_a_neighbour_is_no_verdict() {
     let reasons = PenaltyReason::beside_siblings(&all, &candidates, |_, _| true, node.now);
     assert_eq!(reasons[0], Some(PenaltyReason::Unconfirmed));
     assert_eq!(PenaltyReason::of_target(&node.cells[0], node.now), None);
-    assert_eq!(Standing::of(&candidates[0], true, node.now), Standing::Normal);
+    assert_eq!(Condition::of(&candidates[0], true, node.now), Condition::Normal);
 
     exchange(&node.cells[0], &node.selector, &mut node.now, 71.0, SUCCESS);
     node.pick();
@@ -185,8 +185,8 @@ fn called_slow(node: &mut Node, sigma: f64, medians_ms: [f64; 4]) -> impl Iterat
         let took = ROUND_TRIPS_MS[at] + medians_ms[at] * (sigma * normal).exp();
         exchange(&node.cells[at], &node.selector, &mut node.now, took, SUCCESS);
 
-        let standing = |cell| Standing::of(&Candidate::new(cell), true, node.now);
-        node.cells.iter().any(|cell| matches!(standing(cell), Standing::Slow(_)))
+        let condition = |cell| Condition::of(&Candidate::new(cell), true, node.now);
+        node.cells.iter().any(|cell| matches!(condition(cell), Condition::Slow(_)))
     })
 }
 
@@ -266,13 +266,13 @@ proptest! {
         let (heads, localities) = (times.clone(), vec![locality]);
         let mut node = Node::new();
         let rule = TrafficEstimates { heads, responses: times, request_interval_ms: a, localities };
-        node.selector.take_over(&rule, node.now);
+        node.selector.restore(&rule, node.now);
         let (round_trip_ms, mean_ms) = (Some(a), Some(b));
         let target = TargetEstimates {
             round_trip_ms, mean_ms, slowness: c, slowness_variance: a, samples: count,
             ..Default::default()
         };
-        node.cells[0].take_over(&target, node.now);
+        node.cells[0].restore(&target, node.now);
 
         node.serve(20, HEALTHY);
 

@@ -138,7 +138,7 @@ pub struct NodeDetails {
     pub balance_changes: Vec<(RuleId, BalanceChange)>,
 }
 
-/// A change of the locality that a rule prefers at a node, or of the standing of one of its targets.
+/// A change of the locality that a rule prefers at a node, or of the condition of one of its targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BalanceChange {
     /// When it happened, by the node's clock.

@@ -174,7 +174,7 @@ impl HotRestartResources<'_> {
         tokio::join!(
             self.levels.close(),
             self.server.roles_file.close_for_hot_restart(),
-            self.server.estimates_file.hand_over()
+            self.server.estimates_file.save()
         );
         // If the disk hangs, the successor finds the directory in use and gives up.
         let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;

@@ -59,7 +59,7 @@ impl EstimatesFile {
     }
 
     /// Saves the estimates for the new process.
-    pub(crate) async fn hand_over(&self) {
+    pub(crate) async fn save(&self) {
         let (path, routes, clock) = (self.path.clone(), self.routes.clone(), self.clock);
         let write = move || {
             let estimates = routes.locked().estimates(clock.now(), clock.wall());
@@ -111,14 +111,14 @@ mod tests {
     #[tokio::test]
     async fn new_process_inherits_distances_once() {
         let data = tempfile::tempdir().unwrap();
-        started(data.path(), Some(Duration::from_millis(90))).0.hand_over().await;
+        started(data.path(), Some(Duration::from_millis(90))).0.save().await;
 
         assert_eq!(started(data.path(), None).1, 90.0);
         assert_eq!(started(data.path(), None).1, 0.0);
     }
 
     #[tokio::test]
-    async fn damaged_and_old_files_are_ignored() {
+    async fn corrupt_and_old_files_are_ignored() {
         let data = tempfile::tempdir().unwrap();
         let (old, _) = started(data.path(), Some(Duration::from_millis(90)));
         let encoded = |time| {

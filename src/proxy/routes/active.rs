@@ -5,8 +5,6 @@
 //! `ActiveRule`, two for `RuleStats`, and those that rules share (`RulePolicy`, `KnownTarget`). A
 //! request reads the `Rule` itself only for uncommon settings.
 
-mod change_log;
-
 use std::mem::offset_of;
 use std::net::IpAddr;
 use std::ops::{Deref, Range};
@@ -31,7 +29,7 @@ use tradewind_rules::filters::cookies;
 use tradewind_telemetry::prefetch::prefetch;
 use tradewind_telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 
-use self::change_log::ChangeLog;
+use crate::routes::change_log::ChangeLog;
 use crate::routes::checks::HostCheck;
 use crate::routes::checks::exclusive::RoleSeat;
 use crate::routes::last_error::LastError;

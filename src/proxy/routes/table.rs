@@ -6,11 +6,11 @@
 //! changes of rules, and is dropped with the last rule that has the target.
 
 mod groups;
-mod hand_over;
 mod names;
 mod pools;
 mod predecessors;
 mod readings;
+mod saved;
 mod seats;
 mod shared_lists;
 mod targets;
@@ -35,9 +35,9 @@ use tradewind_model::rule::{Alternative, Rule};
 use tradewind_telemetry::request_metrics::RequestMetrics;
 
 use self::groups::RuleGroups;
-use self::hand_over::Inherited;
 use self::names::NameState;
 use self::pools::PoolState;
+use self::saved::Inherited;
 use crate::routes::active::{
     ActiveRoute, ActiveRule, KnownTarget, RouteTraffic, RuleStats, Upstreams,
 };

@@ -138,7 +138,7 @@ pub struct PlaceEntry {
     pub text: String,
 }
 
-/// A change of the locality that a rule prefers at a node, or of the standing of one of its targets.
+/// A change of the locality that a rule prefers at a node, or of the condition of one of its targets.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(rename = "BalanceChange")]

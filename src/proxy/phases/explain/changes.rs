@@ -1,13 +1,13 @@
 //! Words the changes in a rule's load balancing, and keeps the last few.
 //!
 //! Requests only note their moves between localities. Everything else happens when a summary or an
-//! explanation asks, so a change of a target's standing has the time at which it was noticed.
+//! explanation asks, so a change of a target's condition has the time at which it was noticed.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
+use tradewind_balancer::condition::Condition;
 use tradewind_balancer::moves::{Move, MoveReason, Side};
-use tradewind_balancer::standing::Standing;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::summary::BalanceChange;
 use tradewind_model::rule::Balance;
@@ -40,32 +40,32 @@ fn update(route: &ActiveRoute, clock: Clock) {
     let (now, cells) = (clock.now(), route.payload.cells());
     let compares_speeds = route.payload.policy.balance == Balance::Latency;
     let used = upstreams.iter().filter(|it| it.weight > 0);
-    let standings = used.map(|it| {
+    let conditions = used.map(|it| {
         // A target that waits for its first health check has not failed it.
         let mut candidate = it.candidate(&cells);
         candidate.down = it.is_down();
-        (it, Standing::of(&candidate, compares_speeds, now))
+        (it, Condition::of(&candidate, compares_speeds, now))
     });
 
     let moves = stats.selector.take_moves();
-    let is_calm = moves.is_empty() && standings.clone().all(|(_, it)| it == Standing::Normal);
+    let is_calm = moves.is_empty() && conditions.clone().all(|(_, it)| it == Condition::Normal);
     if is_calm && stats.changes.get().is_none() {
         return;
     }
 
-    // Find the targets whose standing differs from the last one. Removed targets are forgotten.
+    // Find the targets whose condition differs from the last one. Removed targets are forgotten.
     let mut log = stats.changes.get_or_init(Box::default).locked();
-    let before = std::mem::take(&mut log.standings);
+    let before = std::mem::take(&mut log.conditions);
     let mut changed: BTreeMap<_, (String, usize)> = BTreeMap::new();
-    for (upstream, standing) in standings {
+    for (upstream, condition) in conditions {
         let key = upstream.known.replica_identity;
-        let old = before.get(&key).copied().unwrap_or(Standing::Normal);
-        if standing != Standing::Normal {
-            log.standings.insert(key, standing);
+        let old = before.get(&key).copied().unwrap_or(Condition::Normal);
+        if condition != Condition::Normal {
+            log.conditions.insert(key, condition);
         }
-        if discriminant(&old) != discriminant(&standing) {
-            let first = || (standing_text(upstream, old, standing), 0);
-            changed.entry(heading(old, standing)).or_insert_with(first).1 += 1;
+        if discriminant(&old) != discriminant(&condition) {
+            let first = || (condition_text(upstream, old, condition), 0);
+            changed.entry(heading(old, condition)).or_insert_with(first).1 += 1;
         }
     }
 
@@ -81,29 +81,29 @@ fn update(route: &ActiveRoute, clock: Clock) {
 }
 
 /// What has happened to a target, without numbers.
-fn heading(old: Standing, new: Standing) -> &'static str {
+fn heading(old: Condition, new: Condition) -> &'static str {
     match (old, new) {
-        (_, Standing::Down) => "fails its health check",
-        (_, Standing::Ejected) => "was ejected after failed requests",
-        (_, Standing::Hanging) => "stopped responding",
-        (_, Standing::Slow(_)) => "became slow",
-        (Standing::Slow(_), Standing::Normal) => "is as fast as nearby targets again",
-        (Standing::Down, Standing::Normal) => "passes its health check again",
-        (_, Standing::Normal) => "responds again",
+        (_, Condition::Down) => "fails its health check",
+        (_, Condition::Ejected) => "was ejected after failed requests",
+        (_, Condition::Hanging) => "stopped responding",
+        (_, Condition::Slow(_)) => "became slow",
+        (Condition::Slow(_), Condition::Normal) => "is as fast as nearby targets again",
+        (Condition::Down, Condition::Normal) => "passes its health check again",
+        (_, Condition::Normal) => "responds again",
     }
 }
 
-fn standing_text(upstream: &Upstream, old: Standing, new: Standing) -> String {
+fn condition_text(upstream: &Upstream, old: Condition, new: Condition) -> String {
     let replica = upstream.replica().map(|ip| format!(" at {ip}")).unwrap_or_default();
     let detail = match new {
-        Standing::Down => upstream.check_failure(),
-        Standing::Ejected => {
+        Condition::Down => upstream.check_failure(),
+        Condition::Ejected => {
             upstream.known.last_error.current().map(|it| format!("it {}", it.as_str()))
         }
-        Standing::Slow(factor) => {
+        Condition::Slow(factor) => {
             Some(format!("it takes {factor:.1} times as long as nearby targets"))
         }
-        Standing::Hanging | Standing::Normal => None,
+        Condition::Hanging | Condition::Normal => None,
     };
 
     let detail = detail.map(|detail| format!(": {detail}")).unwrap_or_default();

@@ -39,7 +39,7 @@ fn start() -> (AuthProxy, Publisher<KeySet>, String) {
 }
 
 #[test]
-fn withdrawn_key_stops_working_at_once() {
+fn withdrawn_key_stops_working_immediately() {
     let (proxy, publisher, token) = start();
 
     publish(&publisher, &Ed25519KeyPair::from_seed_unchecked(&[8; 32]).unwrap());
@@ -59,7 +59,7 @@ fn remembered_token_must_satisfy_the_current_rule() {
 }
 
 #[test]
-fn remembered_claims_do_not_vouch_for_another_signature() {
+fn remembered_token_with_another_signature_is_refused() {
     let (proxy, _publisher, accepted) = start();
     let other = token(json!({ "aud": "blog" }));
 

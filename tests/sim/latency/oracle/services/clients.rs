@@ -5,7 +5,7 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::model::{Place, Scope, Situation};
+use super::model::{Position, Scope, Situation};
 use crate::latency::oracle::draw_pause_ms;
 use crate::latency::oracle::world::{Answer, Pod, Policy, Request, Setup, World};
 
@@ -25,10 +25,10 @@ impl Situation {
 
     /// `rate` is the usual number of requests a second in each region.
     pub fn run(&self, policy: Policy, rate: f64, seed: u64) -> Vec<Answer> {
-        let (places, run_ms) = (self.places(), self.run_ms(rate));
+        let (positions, run_ms) = (self.positions(), self.run_ms(rate));
         let phase = |now_ms: f64| (now_ms / run_ms).min(0.9999);
-        let condition = |pod: usize, now_ms| (self.condition)(places[pod], phase(now_ms));
-        let mut world = World::new(self.setup(&places, rate, seed), &condition, policy, seed);
+        let condition = |pod: usize, now_ms| (self.condition)(positions[pod], phase(now_ms));
+        let mut world = World::new(self.setup(&positions, rate, seed), &condition, policy, seed);
         let serve = |_| Serving { node: world.add_node(1), next_import_ms: 0.0 };
         let mut serving = Vec::from_iter((0..self.nodes).map(serve));
 
@@ -79,28 +79,28 @@ impl Situation {
         own.node
     }
 
-    fn places(&self) -> Vec<Place> {
+    fn positions(&self) -> Vec<Position> {
         let of_region = |region| {
             let count = self.pods * if region == 0 { 2 } else { 1 };
-            (0..count).map(move |number| Place { region, number, is_spare: number >= self.pods })
+            (0..count).map(move |number| Position { region, number, is_spare: number >= self.pods })
         };
         (0..self.round_trips_ms.len()).flat_map(of_region).collect()
     }
 
-    fn setup(&self, places: &[Place], rate: f64, seed: u64) -> Setup {
-        let pod = |(at, place): (usize, &Place)| {
-            let service_ms = self.mean_ms() + (self.condition)(*place, 0.0).added_ms;
+    fn setup(&self, positions: &[Position], rate: f64, seed: u64) -> Setup {
+        let pod = |(at, position): (usize, &Position)| {
+            let service_ms = self.mean_ms() + (self.condition)(*position, 0.0).added_ms;
             let needed = rate * service_ms / 1e3 / self.load / self.pods as f64;
             Pod {
-                region: place.region,
-                round_trip_ms: self.round_trips_ms[place.region],
+                region: position.region,
+                round_trip_ms: self.round_trips_ms[position.region],
                 workers: (needed.round() as usize).max(self.min_workers),
-                cold: place.is_spare.then_some(self.cold),
+                cold: position.is_spare.then_some(self.cold),
                 pauses_ms: self.draw_pauses(at, self.run_ms(rate), seed),
             }
         };
         Setup {
-            pods: places.iter().enumerate().map(pod).collect(),
+            pods: positions.iter().enumerate().map(pod).collect(),
             shares_cores: self.shares_cores,
             streams: self.streams,
             ..Setup::default()

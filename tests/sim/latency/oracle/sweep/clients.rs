@@ -26,23 +26,21 @@ impl Situation {
         };
         let mut world = World::new(self.setup(rate * nodes as f64), &condition, policy, seed);
 
-        // A fresh node has the last place, and is replaced after 20 requests.
-        let places = nodes + usize::from(self.fresh.is_some());
-        let mut serving = Vec::from_iter((0..places).map(|_| world.add_node(self.rules + 1)));
+        // A fresh node has the last slot, and is replaced after 20 requests.
+        let slots = nodes + usize::from(self.fresh.is_some());
+        let mut serving = Vec::from_iter((0..slots).map(|_| world.add_node(self.rules + 1)));
         let clients = &mut ChaCha8Rng::seed_from_u64(seed);
         let per_node = rate * self.rules as f64 + self.busy_rule;
 
         while world.now_ms < run_ms {
-            let place = clients.random_range(0..places);
+            let slot = clients.random_range(0..slots);
             let rule = ((clients.random_range(0.0..per_node) / rate) as usize).min(self.rules);
             match self.fresh {
-                None => world.ask_neighbour(place, (place + 1) % places),
-                Some(has_priors)
-                    if place == nodes && world.nodes[serving[place]].requests == 20 =>
-                {
-                    serving[place] = world.add_node(self.rules + 1);
+                None => world.ask_neighbour(slot, (slot + 1) % slots),
+                Some(has_priors) if slot == nodes && world.nodes[serving[slot]].requests == 20 => {
+                    serving[slot] = world.add_node(self.rules + 1);
                     if has_priors {
-                        world.ask_neighbour(serving[place], 0);
+                        world.ask_neighbour(serving[slot], 0);
                     }
                 }
                 Some(_) => {}
@@ -50,13 +48,9 @@ impl Situation {
 
             let is_measured = rule < self.rules
                 && world.now_ms > run_ms / 10.0
-                && (self.fresh.is_none() || place == nodes);
-            world.request(Request {
-                node: serving[place],
-                is_measured,
-                ..self.draw(rule, clients)
-            });
-            world.wait_until(world.now_ms + draw_pause_ms(per_node * places as f64, clients));
+                && (self.fresh.is_none() || slot == nodes);
+            world.request(Request { node: serving[slot], is_measured, ..self.draw(rule, clients) });
+            world.wait_until(world.now_ms + draw_pause_ms(per_node * slots as f64, clients));
         }
         world.answers()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use tradewind_balancer::standing::Standing;
+use tradewind_balancer::condition::Condition;
 use tradewind_model::reports::summary::BalanceChange;
 
 /// The changes, the oldest first.
@@ -12,7 +12,7 @@ pub(crate) struct ChangeLog {
     /// How many changes `take_new` has not returned yet.
     new: usize,
     /// The targets that were not normal at the last look, by `replica_identity`.
-    pub(crate) standings: BTreeMap<u64, Standing>,
+    pub(crate) conditions: BTreeMap<u64, Condition>,
 }
 
 impl ChangeLog {

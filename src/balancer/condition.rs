@@ -7,7 +7,7 @@ use crate::choose::candidate::Candidate;
 
 /// How a rule treats a target.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Standing {
+pub enum Condition {
     /// The target gets its share.
     Normal,
     /// It takes this multiple of the time of equally near targets, by the node's own measurements.
@@ -20,16 +20,16 @@ pub enum Standing {
     Down,
 }
 
-impl Standing {
-    /// The standing of a target. Only the latency policy `compares_speeds`.
-    pub fn of(target: &Candidate<'_>, compares_speeds: bool, now: Moment) -> Standing {
+impl Condition {
+    /// The condition of a target. Only the latency policy `compares_speeds`.
+    pub fn of(target: &Candidate<'_>, compares_speeds: bool, now: Moment) -> Condition {
         let slowness = &target.cell.address.slowness;
         match target.availability(now) {
-            Availability::Down => Standing::Down,
-            Availability::Ejected | Availability::HalfOpen => Standing::Ejected,
-            _ if target.cell.is_reported_as_hanging(now) => Standing::Hanging,
-            _ if compares_speeds && slowness.is_proven() => Standing::Slow(slowness.factor()),
-            _ => Standing::Normal,
+            Availability::Down => Condition::Down,
+            Availability::Ejected | Availability::HalfOpen => Condition::Ejected,
+            _ if target.cell.is_reported_as_hanging(now) => Condition::Hanging,
+            _ if compares_speeds && slowness.is_proven() => Condition::Slow(slowness.factor()),
+            _ => Condition::Normal,
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::estimate::{MAX_MS, MIN_MS, TTL};
 
 impl TargetCell {
     /// The estimates for a successor, or `None` if the target was neither measured nor considered.
-    pub fn hand_over(&self, identity: u64, now: Moment) -> Option<TargetEstimates> {
+    pub fn save(&self, identity: u64, now: Moment) -> Option<TargetEstimates> {
         let address = &self.address;
         let is_measured = address.is_sampled(now) && !self.is_from_peers();
         let round_trip_ms = address.distance.of_connections();
@@ -30,20 +30,20 @@ impl TargetCell {
             round_trip_ms: round_trip_ms.map(|ms| ms as f32),
             mean_ms: is_measured.then(|| address.mean_ms.load() as f32),
             was_unhealthy: self.was_unhealthy(now) || self.hangs(now),
-            ..address.slowness.hand_over()
+            ..address.slowness.save()
         })
     }
 
     /// Starts from the estimates of a predecessor, unless the target has a sample. Pass the same
     /// moment for all targets and rules, so that no target looks newer than its locality.
-    pub fn take_over(&self, estimates: &TargetEstimates, at: Moment) {
+    pub fn restore(&self, estimates: &TargetEstimates, at: Moment) {
         let address = &self.address;
         if address.is_sampled(at) {
             return;
         }
 
         address.joined.store(at);
-        address.slowness.take_over(estimates);
+        address.slowness.restore(estimates);
         if let Some(ms) = estimates.round_trip_ms {
             address.distance.connected(time_ms(ms), at);
         }
@@ -57,7 +57,7 @@ impl TargetCell {
 }
 
 impl Selector {
-    /// When the rule last had a sampled request, if that was recently enough for a hand-over.
+    /// When the rule last had a sampled request, if that was recently enough to be saved.
     pub fn last_sampled(&self, now: Moment) -> Option<Moment> {
         self.history.get()?;
         let age_ms = self.measured.age_ms(now);
@@ -65,7 +65,7 @@ impl Selector {
     }
 
     /// The estimates for a successor.
-    pub fn hand_over(&self, now: Moment) -> TrafficEstimates {
+    pub fn save(&self, now: Moment) -> TrafficEstimates {
         let of_locality = |locality: &Locality| {
             let LocalityKey { set, region, is_own_zone, net } = locality.location;
             LocalityEstimates {
@@ -73,24 +73,24 @@ impl Selector {
                 region,
                 is_own_zone,
                 round_trip_ms: net,
-                samples: locality.history.hand_over(net.into(), self.memory_ms(), now),
+                samples: locality.history.save(net.into(), self.memory_ms(), now),
                 backoff_ms: locality.backoff_ms.load() as f32,
                 early_shots: locality.earned.early_shots.load(Relaxed),
             }
         };
 
         TrafficEstimates {
-            heads: self.history().durations.hand_over(),
-            responses: self.total_durations().hand_over(),
+            heads: self.history().durations.save(),
+            responses: self.total_durations().save(),
             request_interval_ms: self.request_interval_ms() as f32,
             localities: self.localities().iter().map(|it| of_locality(it)).collect(),
         }
     }
 
     /// Starts a new rule from the estimates of a predecessor.
-    pub fn take_over(&self, estimates: &TrafficEstimates, at: Moment) {
-        self.history().durations.take_over(&estimates.heads, at);
-        self.total_durations().take_over(&estimates.responses, at);
+    pub fn restore(&self, estimates: &TrafficEstimates, at: Moment) {
+        self.history().durations.restore(&estimates.heads, at);
+        self.total_durations().restore(&estimates.responses, at);
         self.resume(time_ms(estimates.request_interval_ms), at);
 
         for saved in &estimates.localities {
@@ -101,7 +101,7 @@ impl Selector {
                 net: time_ms(saved.round_trip_ms) as f32,
             };
             let locality = self.add_locality(location, at);
-            locality.history.take_over(&saved.samples, at);
+            locality.history.restore(&saved.samples, at);
             locality.backoff_ms.store(f64::from(saved.backoff_ms).clamp(0.0, MAX_MS));
             locality.earned.early_shots.store(saved.early_shots, Relaxed);
         }

@@ -28,7 +28,7 @@ pub(super) struct Inherited {
 impl Inherited {
     pub(super) fn give_to_target(&self, known: &KnownTarget) {
         if let Some(estimates) = self.targets.get(&known.replica_identity) {
-            known.cell.take_over(estimates, self.at);
+            known.cell.restore(estimates, self.at);
         }
     }
 
@@ -39,9 +39,9 @@ impl Inherited {
         group: Option<&RuleGroup>,
     ) {
         let Some(estimates) = self.rules.remove(id) else { return };
-        stats.selector.take_over(&estimates.own, self.at);
+        stats.selector.restore(&estimates.own, self.at);
         if let Some((group, estimates)) = group.zip(estimates.of_group) {
-            group.take_over(&estimates, self.at);
+            group.restore(&estimates, self.at);
         }
     }
 }
@@ -64,14 +64,14 @@ impl RoutesState {
             let group = group.filter(|group| groups.insert(Arc::as_ptr(group)));
             RuleEstimates {
                 rule: route.id.clone(),
-                own: route.payload.stats.selector.hand_over(now),
-                of_group: group.and_then(|group| group.hand_over(now)),
+                own: route.payload.stats.selector.save(now),
+                of_group: group.and_then(|group| group.save(now)),
             }
         };
         let rules =
             routes.iter().take(MAX_RULES).map(|(_, route)| &***route).map(of_rule).collect();
 
-        let of_target = |it: Arc<KnownTarget>| it.cell.hand_over(it.replica_identity, now);
+        let of_target = |it: Arc<KnownTarget>| it.cell.save(it.replica_identity, now);
         Estimates { time, targets: self.states().filter_map(of_target).collect(), rules }
     }
 
