@@ -24,6 +24,9 @@ pub(crate) struct Fit {
     slope: f64,
     /// The part of `slope` that is statistically significant.
     pub(super) proven_slope: f64,
+    /// The `queue_evidence` of the samples, and its decaying sum over earlier windows of samples.
+    evidence: f64,
+    earlier_evidence: f64,
     /// The lowest time that is predicted. It limits extrapolation to low loads, for which there are
     /// no samples.
     floor: f64,
@@ -101,17 +104,21 @@ impl Fit {
 
         // Measure the slope: the covariance of time and load, divided by the variance of the load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
+
+        // Unless the ranks show a queue, the slope's noise is at least that of the samples at unusual
+        // loads. A few slow requests among them would otherwise tilt the line.
+        let has_queue = evidence + before.earlier_evidence.min(DOUBTED_ERRORS) > QUEUE_EVIDENCE;
+        let term = |it: &&LatencySample| ((it.ms - mean) * (it.load - load)).powi(2);
+        let of_outliers = if has_queue { 0.0 } else { samples.iter().map(term).sum() };
+        let slope_noise = (noise / spread).max(of_outliers / (count * spread).powi(2));
         let slope_from = |assumed, standard_errors: f64| {
-            discount_noise(
-                assumed,
-                (product - mean * load) / spread,
-                standard_errors * standard_errors * noise / spread,
-            )
+            let measured = (product - mean * load) / spread;
+            discount_noise(assumed, measured, standard_errors * standard_errors * slope_noise)
         };
 
         // Find the part of the slope that proves a queue. Keep an earlier proof, because the
         // samples stop showing a queue once requests avoid it.
-        let proven = if evidence > QUEUE_EVIDENCE { slope_from(0.0, PROVEN_ERRORS) } else { 0.0 };
+        let proven = if has_queue { slope_from(0.0, PROVEN_ERRORS) } else { 0.0 };
         let proven_slope = proven.min(level / load).max(before.proven_slope);
 
         // Estimate the final slope. If this locality is slower than the best other locality, assume
@@ -129,10 +136,22 @@ impl Fit {
             load,
             slope,
             proven_slope,
+            evidence: if evidence.is_finite() { evidence } else { 0.0 },
+            earlier_evidence: before.earlier_evidence,
             floor,
             refuted_below,
             is_undecided: false,
         }
+    }
+
+    /// Ages what is known about a queue by so many `windows` of samples.
+    ///
+    /// A proof decays in a third of a window, because new samples can repeat it. Evidence adds up over
+    /// about three windows: a real queue shows in each of them, while chance cancels out.
+    pub(super) fn age(&mut self, windows: f64) {
+        self.proven_slope *= (-3.0 * windows).exp();
+        let weight = -(-windows / 3.0).exp_m1();
+        self.earlier_evidence += weight * (3.0 * self.evidence - self.earlier_evidence);
     }
 
     /// Predicts the service time of a request whose target already has `others` requests.
@@ -202,7 +221,7 @@ const DOUBTED_ERRORS: f64 = 2.0;
 /// A slope must exceed this many standard errors to prove a queue.
 const PROVEN_ERRORS: f64 = 2.5;
 /// The value that `queue_evidence` must exceed to prove a queue. It is high because the test is
-/// repeated many times a second, and a false proof lasts.
+/// repeated many times a second, and a false proof lasts. Earlier windows can add `DOUBTED_ERRORS`.
 const QUEUE_EVIDENCE: f64 = 3.5;
 /// The delay that a request causes for others, as a multiple of its own wait in a queue. A quarter
 /// of this factor always applies, and the whole factor is added once the queue is statistically
