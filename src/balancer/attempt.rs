@@ -70,7 +70,7 @@ pub struct Attempt {
     is_measured: bool,
     /// Whether the attempt tests an avoided target.
     is_exploration: bool,
-    /// Whether the locality had the usual speed when the attempt began, for the rule and its group.
+    /// Whether a new locality had the usual speed when the attempt began, for the rule and its group.
     began_as_usual: [bool; 2],
     /// Whether another attempt answered the request first. If so, this attempt's time is recorded
     /// for its target, but is left out of the rule's usual response times.

@@ -10,7 +10,7 @@
 //! | [`evidence`] | Whether a silence is reason enough to move users or to end connections. |
 //! | [`path_health`] | Whether the direct path, a relay or a parent reaches a target. |
 //! | [`relays`], [`parents`] | Which relay a request passes through, and which parent a cache miss goes to. |
-//! | [`moves`], [`condition`] | What operators are told about these decisions. |
+//! | [`moves`], [`condition`], [`change_log`] | What operators are told about these decisions. |
 //! | [`role`] | Which of several claimants holds an exclusive role. |
 //!
 //! A node keeps a [`TargetCell`] for each target and a [`Selector`] for each rule, which its
@@ -178,6 +178,7 @@ mod estimate;
 mod state;
 
 pub mod budget;
+pub mod change_log;
 pub mod condition;
 pub mod distance_hints;
 pub mod evidence;

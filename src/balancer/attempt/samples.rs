@@ -88,7 +88,10 @@ impl TargetCell {
             in_group(locality, rule, |locality, group| add(locality, group, rule.member_number()))
                 .flatten();
 
-        let is_usual = |locality: &Locality, of: &Selector| locality.is_usual(of.by_latency());
+        // Only a young distribution needs this help. Later it would make real slowdowns look usual.
+        let is_usual = |locality: &Locality, of: &Selector| {
+            locality.created.age_ms(now) < of.memory_ms() && locality.is_usual(of.by_latency())
+        };
         attempt.began_as_usual = [
             attempt.is_measured && is_usual(locality, rule),
             attempt.group_entry.is_some() && in_group(locality, rule, is_usual) == Some(true),

@@ -193,8 +193,8 @@ impl Locality {
     /// Adds a service time to the rule's distribution, which should describe the best locality.
     ///
     /// While a long request is open, it makes its own locality look slow. It is therefore enough that
-    /// it `began_as_usual`, if the rule is known to have such requests and no queue explains it. Without
-    /// them, the distribution would be too fast, and any locality in use would look slow.
+    /// it `began_as_usual`, if the rule is known to have such requests. Without them, the distribution
+    /// would be too fast, and any locality in use would look slow.
     pub(crate) fn sample_for_rule(
         &self,
         service_ms: f64,
@@ -202,10 +202,7 @@ impl Locality {
         rule: &LatencyState,
         now: Moment,
     ) {
-        let is_known = || {
-            self.fit.load().proven_slope == 0.0
-                && service_ms <= TOLERANCE * rule.durations.longest_known()
-        };
+        let is_known = || service_ms <= TOLERANCE * rule.durations.longest_known();
         if self.is_usual(rule) || began_as_usual && is_known() {
             rule.durations.add(service_ms, now);
         }

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use http::HeaderMap;
 use tradewind_balancer::budget::Budget;
+use tradewind_balancer::change_log::ChangeLog;
 use tradewind_balancer::levels::{Level, keeps_client};
 use tradewind_balancer::pick::{Candidate, LastResortScope};
 use tradewind_balancer::sticky::{ReplicaTag, Visit};
@@ -29,7 +30,6 @@ use tradewind_rules::filters::cookies;
 use tradewind_telemetry::prefetch::prefetch;
 use tradewind_telemetry::request_metrics::{CountedAt, HasRuleCounters, RuleCounters};
 
-use crate::routes::change_log::ChangeLog;
 use crate::routes::checks::HostCheck;
 use crate::routes::checks::exclusive::RoleSeat;
 use crate::routes::last_error::LastError;

@@ -5,7 +5,6 @@ pub mod active;
 mod asking_hosts;
 pub mod auth_sources;
 pub(crate) mod capacity;
-mod change_log;
 pub(crate) mod checks;
 pub mod elections;
 mod grpc_health;
