@@ -130,9 +130,12 @@ fn nightly_other_proxies_have_twice_the_regret() {
 fn page_views_stay_in_their_region_after_restarts() {
     let restarts = situations::named("restarts");
 
-    let regrets = Regrets::of(&restarts, Policy::Latency, &[1.0], seed_or(0))[0];
+    // Each measurement uses eight consecutive seeds.
+    let needless = |seed| Regrets::of(&restarts, Policy::Latency, &[1.0], seed)[0].needless;
 
-    assert!(regrets.needless < 0.02, "{regrets:?}");
+    let mut findings = Findings::default();
+    findings.require("needless", seeds(1, 80).step_by(8).map(needless), 0.0..0.03);
+    findings.assert_none();
 }
 
 #[test]

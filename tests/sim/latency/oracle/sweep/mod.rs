@@ -52,7 +52,7 @@ fn nightly_mean_latency_is_close_to_oracle_at_every_rate() {
 fn low_traffic_rule_avoids_slow_target() {
     for name in ["1of2-50x", "1of4-5x", "1of16-2x"] {
         for rate in [0.01, 1.0] {
-            let regret = regret_with(&situations::named(name), rate, 1, 5);
+            let regret = regret_with(&situations::named(name), rate, 1, 16);
 
             assert!(regret < 0.2, "{name} at {rate}/s: {regret:.2}");
         }
