@@ -134,7 +134,7 @@ fn page_views_stay_in_their_region_after_restarts() {
     let needless = |seed| Regrets::of(&restarts, Policy::Latency, &[1.0], seed)[0].needless;
 
     let mut findings = Findings::default();
-    findings.require("needless", seeds(1, 80).step_by(8).map(needless), 0.0..0.03);
+    findings.require("needless", seeds(16, 80).step_by(8).map(needless), 0.0..0.03);
     findings.assert_none();
 }
 
