@@ -108,8 +108,7 @@ impl Node {
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
 
         // Gather the state that the peer port and the background tasks share.
-        let routes = serving.published.clone();
-        let relays = clients.relays.clone();
+        let (routes, relays) = (serving.published.clone(), clients.relays.clone());
         let signer = clients.peers.signer.clone();
         let page = FleetPage::new(&options, view.clone(), routes, relays, signer, process, clock);
         let server = ErasedArc::new(peer_server::PeerState {
