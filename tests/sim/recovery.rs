@@ -182,15 +182,19 @@ impl<'a> Node<'a> {
         let selector = Selector::default();
         selector.set_target_count(servers.len());
 
+        // A real node connects first. Otherwise the fastest response would count as the distance.
+        let connected = |_| {
+            let cell = TargetCell::new(None);
+            cell.observe_connect(Duration::from_millis(1), Moment::START + Duration::from_secs(1));
+            cell
+        };
+
         Node {
             servers,
             policy,
             levels: Levels::new(&rule, &Level::of_rule(&rule, "")),
             sets: sets::number(rule.targets()),
-            cells: servers
-                .iter()
-                .map(|_| TargetCell::new(Some(Duration::from_millis(1))))
-                .collect(),
+            cells: servers.iter().map(connected).collect(),
             selector,
             open: BTreeMap::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
