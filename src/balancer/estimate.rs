@@ -6,7 +6,7 @@
 //! - `distance` measures the round trip to a target.
 //! - `durations` holds the distribution of a rule's service times.
 //! - `locality` keeps a `history` of recent requests, from which `fit` predicts the service time.
-//!   After a `change`, it uses only the newer ones.
+//!   After a `change`, it uses only the newer ones. `queue` tests whether load explains them.
 //! - `slowness` compares the speed of a target with that of the others in its locality.
 //! - `earned` decides for how long an avoided locality is explored.
 //! - `errors` tracks the recent error rate.
@@ -24,6 +24,7 @@ pub(super) mod fit;
 pub(super) mod history;
 pub(super) mod locality;
 pub(crate) mod path_times;
+mod queue;
 pub(crate) mod shared;
 pub(crate) mod silence;
 pub(crate) mod slowness;

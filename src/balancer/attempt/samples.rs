@@ -88,9 +88,8 @@ impl TargetCell {
             in_group(locality, rule, |locality, group| add(locality, group, rule.member_number()))
                 .flatten();
 
-        // Only a young distribution needs this help. Later it would make real slowdowns look usual.
         let is_usual = |locality: &Locality, of: &Selector| {
-            locality.created.age_ms(now) < of.memory_ms() && locality.is_usual(of.by_latency())
+            locality.begins_as_usual(of.by_latency(), of.memory_ms(), now)
         };
         attempt.began_as_usual = [
             attempt.is_measured && is_usual(locality, rule),

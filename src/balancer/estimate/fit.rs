@@ -6,6 +6,7 @@
 
 use super::durations::{Durations, TOLERANCE};
 use super::history::LatencySample;
+use super::queue::Queue;
 
 /// The regression line of one locality: its service time as a function of a target's load.
 #[derive(Clone, Copy, Debug, Default)]
@@ -22,11 +23,7 @@ pub(crate) struct Fit {
     load: f64,
     /// The time that each further request at the target adds.
     slope: f64,
-    /// The part of `slope` that is statistically significant.
-    pub(super) proven_slope: f64,
-    /// The `queue_evidence` of the samples, and its decaying sum over earlier windows of samples.
-    evidence: f64,
-    earlier_evidence: f64,
+    pub(super) queue: Queue,
     /// The lowest time that is predicted. It limits extrapolation to low loads, for which there are
     /// no samples.
     floor: f64,
@@ -55,7 +52,8 @@ impl Fit {
         // Leave out recent requests. Only the short ones have ended, which would bias the fit.
         let watched_ms = usual.max(before.level);
         let is_old = |it: &LatencySample| it.age_ms >= watched_ms;
-        let evidence = queue_evidence(samples.iter().filter(|it| is_old(it)), watched_ms, median);
+        let mut queue = before.queue;
+        let has_queue = queue.test(samples.iter().filter(|it| is_old(it)), watched_ms, median);
 
         // Leave out open requests and long polls too. They are kept only after a change, in a rule
         // that normally has no long polls.
@@ -107,7 +105,6 @@ impl Fit {
 
         // Unless the ranks show a queue, the slope's noise is at least that of the samples at unusual
         // loads. A few slow requests among them would otherwise tilt the line.
-        let has_queue = evidence + before.earlier_evidence.min(DOUBTED_ERRORS) > QUEUE_EVIDENCE;
         let term = |it: &&LatencySample| ((it.ms - mean) * (it.load - load)).powi(2);
         let of_outliers = if has_queue { 0.0 } else { samples.iter().map(term).sum() };
         let slope_noise = (noise / spread).max(of_outliers / (count * spread).powi(2));
@@ -116,15 +113,14 @@ impl Fit {
             discount_noise(assumed, measured, standard_errors * standard_errors * slope_noise)
         };
 
-        // Find the part of the slope that proves a queue. Keep an earlier proof, because the
-        // samples stop showing a queue once requests avoid it.
-        let proven = if has_queue { slope_from(0.0, PROVEN_ERRORS) } else { 0.0 };
-        let proven_slope = proven.min(level / load).max(before.proven_slope);
+        if has_queue {
+            queue.prove(slope_from(0.0, PROVEN_ERRORS).min(level / load));
+        }
 
         // Estimate the final slope. If this locality is slower than the best other locality, assume
         // that load is the cause, until samples at other loads show otherwise.
         let of_load = (level - TOLERANCE * elsewhere).max(0.0) / load;
-        let slope = slope_from(of_load, DOUBTED_ERRORS).max(proven_slope);
+        let slope = slope_from(of_load, DOUBTED_ERRORS).max(queue.proven_slope());
         let floor = (level - slope * (2.0 * spread.sqrt()).min(load - 1.0)).clamp(0.0, elsewhere);
 
         let samples = samples.len();
@@ -135,23 +131,11 @@ impl Fit {
             median: own_median,
             load,
             slope,
-            proven_slope,
-            evidence: if evidence.is_finite() { evidence } else { 0.0 },
-            earlier_evidence: before.earlier_evidence,
+            queue,
             floor,
             refuted_below,
             is_undecided: false,
         }
-    }
-
-    /// Ages what is known about a queue by so many `windows` of samples.
-    ///
-    /// A proof decays in a third of a window, because new samples can repeat it. Evidence adds up over
-    /// about three windows: a real queue shows in each of them, while chance cancels out.
-    pub(super) fn age(&mut self, windows: f64) {
-        self.proven_slope *= (-3.0 * windows).exp();
-        let weight = -(-windows / 3.0).exp_m1();
-        self.earlier_evidence += weight * (3.0 * self.evidence - self.earlier_evidence);
     }
 
     /// Predicts the service time of a request whose target already has `others` requests.
@@ -162,7 +146,7 @@ impl Fit {
     /// The delay that one more request causes for the requests behind it. Without this surcharge,
     /// near targets would fill up until they are no better than far targets.
     pub(crate) fn delay_of_others(&self, others: u32) -> f64 {
-        let proven = self.proven_slope / self.slope.max(f64::MIN_POSITIVE);
+        let proven = self.queue.proven_slope() / self.slope.max(f64::MIN_POSITIVE);
         (self.time(others) - self.time(0)) * QUEUE_SURCHARGE * (0.25 + proven)
     }
 }
@@ -180,33 +164,6 @@ fn regression_means(samples: &[&LatencySample]) -> [f64; 5] {
     means
 }
 
-/// Measures how strongly service times rise with load, in standard errors.
-///
-/// The slope of the regression alone does not prove a queue, which would delay every request. A few
-/// slow requests at high loads also tilt the line, and so do recent requests of which only the
-/// short ones have ended.
-///
-/// This test therefore gives long times little weight. It also caps them at `watched_ms`, the time
-/// for which every sample was observed.
-fn queue_evidence<'a>(
-    samples: impl Iterator<Item = &'a LatencySample>,
-    watched_ms: f64,
-    median: f64,
-) -> f64 {
-    let mut sums = [0.0; 6];
-    for LatencySample { ms, load, .. } in samples {
-        let rank = 1.0 - median / (ms.min(watched_ms) + median);
-        let terms = [1.0, rank, *load, rank * rank, load * load, rank * load];
-        for (sum, term) in sums.iter_mut().zip(terms) {
-            *sum += term;
-        }
-    }
-
-    let [_, rank, load, rank_squared, load_squared, product] = sums.map(|sum| sum / sums[0]);
-    let variances = (rank_squared - rank * rank) * (load_squared - load * load);
-    (product - rank * load) * (sums[0] / variances.max(f64::EPSILON)).sqrt()
-}
-
 /// Returns a value between `assumed` and `measured`. It stays at `assumed` while their squared
 /// difference is within `noise`, and approaches `measured` as the difference grows.
 fn discount_noise(assumed: f64, measured: f64, noise: f64) -> f64 {
@@ -220,9 +177,6 @@ fn discount_noise(assumed: f64, measured: f64, noise: f64) -> f64 {
 const DOUBTED_ERRORS: f64 = 2.0;
 /// A slope must exceed this many standard errors to prove a queue.
 const PROVEN_ERRORS: f64 = 2.5;
-/// The value that `queue_evidence` must exceed to prove a queue. It is high because the test is
-/// repeated many times a second, and a false proof lasts. Earlier windows can add `DOUBTED_ERRORS`.
-const QUEUE_EVIDENCE: f64 = 3.5;
 /// The delay that a request causes for others, as a multiple of its own wait in a queue. A quarter
 /// of this factor always applies, and the whole factor is added once the queue is statistically
 /// proven.

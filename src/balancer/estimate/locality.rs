@@ -120,7 +120,7 @@ impl Locality {
             return before;
         }
 
-        before.age(elapsed_ms / memory_ms);
+        before.queue.age(elapsed_ms / memory_ms);
 
         // Collect the samples, looking further back if the locality may be the fastest. Proving
         // that takes many explorations, while too good an estimate is soon corrected.
@@ -208,9 +208,15 @@ impl Locality {
         }
     }
 
+    /// Whether a request that begins now `began_as_usual`. Only a young distribution needs this help.
+    /// Later it would make real slowdowns look usual.
+    pub(crate) fn begins_as_usual(&self, rule: &LatencyState, memory_ms: f64, now: Moment) -> bool {
+        self.created.age_ms(now) < memory_ms && self.is_usual(rule)
+    }
+
     /// Whether the locality's times are the rule's usual ones. Those of a clearly slower locality are
     /// not, unless all localities are slow.
-    pub(crate) fn is_usual(&self, rule: &LatencyState) -> bool {
+    fn is_usual(&self, rule: &LatencyState) -> bool {
         let Fit { level, is_undecided, .. } = **self.fit.load();
         match self.best_other(rule) {
             Some(other) if has_common_cause(level, other, rule.durations.mean()) => true,
