@@ -41,7 +41,7 @@ pub(super) struct DataPlane {
     pub(super) estimates_file: EstimatesFile,
     pub(super) activator: Activator,
     pub(super) active: watch::Receiver<Option<Position>>,
-    pub(super) policy: Arc<AddressPolicy>,
+    policy: Arc<AddressPolicy>,
     pub(super) requests: Arc<RequestMetrics>,
     pub(super) cache_store: Arc<CacheStore>,
     shedding: Arc<Shedding>,

@@ -107,55 +107,16 @@ impl Node {
         let view = Arc::new(ArcSwap::from_pointee(NodeView::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
 
-        // Gather the state that the peer port and the background tasks share.
-        let (routes, relays) = (serving.published.clone(), clients.relays.clone());
-        let signer = clients.peers.signer.clone();
-        let page = FleetPage::new(&options, view.clone(), routes, relays, signer, process, clock);
-        let server = ErasedArc::new(peer_server::PeerState {
-            release: options.release,
-            node: options.id.clone(),
-            region: options.region.clone(),
-            view: view.clone(),
-            notes: messages.clone(),
-            routes: serving.routes,
-            auth_sources: serving.auth_sources,
-            roles_file: serving.roles_file,
-            estimates_file: serving.estimates_file,
-            published: serving.published,
-            activator: serving.activator,
-            active: serving.active,
-            clock,
-            metrics,
-            requests: serving.requests,
-            traffic: options.traffic.clone(),
-            access_log: options.access_log.clone(),
-            policy,
-            access: options.access(&view, clock),
-            events: broadcast::Sender::new(EVENT_CAPACITY),
-            orchestrators: clients.orchestrators.clone(),
-            peers: clients.peers.clone(),
-            purge_progress: proxy.relaying.purges.clone(),
-            cache_store: serving.cache_store,
-            disk: disk.clone(),
-            rules_file: page.rules_file.clone(),
-            page,
-            unresolved: names::Unresolved::default(),
-            ended: Arc::new(AtomicBool::new(false)),
-            bodies: peer_server::RequestResources::default(),
-            tls: options.joined.as_ref().map(|joined| joined.tls.clone()),
-            joined: options.joined.clone(),
-            seed_refusal_logged: Default::default(),
-            sealing_keys: SealingKeys::open(&options.data),
-            shared_limits: clients.shared_limits.clone(),
-            relays: clients.relays.clone(),
-        });
+        let control = ControlState { view, messages: messages.clone(), metrics, policy, process };
+        let server =
+            ErasedArc::new(peer_state(&options, control, serving, &proxy, &clients, &disk));
 
         // Start the control tasks.
         start_traffic_tasks(&options, &server, &proxy, &clients, &_served, &over)?;
         crate::readiness::start(&server, &over, old.is_some());
         let certificates = options.control_certificates.clone();
         let peers = peer_server::serve(listener, server.clone(), certificates, over.clone());
-        let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
+        let file_read = start_tasks(&options, &server, &proxy.policy, &clients.peers, over);
         let driver = new_driver(&options, &server, engine, mailbox, clients);
         let driver = background::spawn(driver.run());
 
@@ -165,6 +126,68 @@ impl Node {
         let proxy = start_traffic(proxy, &server)?;
 
         Ok(Node { peer, peer_socket, messages, ended, server, disk, proxy, driver, _served })
+    }
+}
+
+/// The parts of the control plane that the peer port uses.
+struct ControlState {
+    view: Arc<ArcSwap<NodeView>>,
+    messages: mpsc::Sender<DriverMessage>,
+    metrics: Arc<NodeMetrics>,
+    policy: Arc<PeerPolicy>,
+    process: OwnProcess,
+}
+
+/// Gathers the state that the peer port and the background tasks share.
+fn peer_state(
+    options: &NodeOptions,
+    ControlState { view, messages, metrics, policy, process }: ControlState,
+    serving: DataPlane,
+    proxy: &ProxyConfig,
+    clients: &ControlClients,
+    disk: &disk::Disk,
+) -> peer_server::PeerState {
+    let clock = proxy.clock;
+    let (routes, relays) = (serving.published.clone(), clients.relays.clone());
+    let signer = clients.peers.signer.clone();
+    let page = FleetPage::new(options, view.clone(), routes, relays, signer, process, clock);
+    peer_server::PeerState {
+        release: options.release,
+        node: options.id.clone(),
+        region: options.region.clone(),
+        view: view.clone(),
+        notes: messages,
+        routes: serving.routes,
+        auth_sources: serving.auth_sources,
+        roles_file: serving.roles_file,
+        estimates_file: serving.estimates_file,
+        published: serving.published,
+        activator: serving.activator,
+        active: serving.active,
+        clock,
+        metrics,
+        requests: serving.requests,
+        traffic: options.traffic.clone(),
+        access_log: options.access_log.clone(),
+        policy,
+        access: options.access(&view, clock),
+        events: broadcast::Sender::new(EVENT_CAPACITY),
+        orchestrators: clients.orchestrators.clone(),
+        peers: clients.peers.clone(),
+        purge_progress: proxy.relaying.purges.clone(),
+        cache_store: serving.cache_store,
+        disk: disk.clone(),
+        rules_file: page.rules_file.clone(),
+        page,
+        unresolved: names::Unresolved::default(),
+        ended: Arc::new(AtomicBool::new(false)),
+        bodies: peer_server::RequestResources::default(),
+        tls: options.joined.as_ref().map(|joined| joined.tls.clone()),
+        joined: options.joined.clone(),
+        seed_refusal_logged: Default::default(),
+        sealing_keys: SealingKeys::open(&options.data),
+        shared_limits: clients.shared_limits.clone(),
+        relays: clients.relays.clone(),
     }
 }
 
