@@ -53,7 +53,7 @@ impl Fit {
         let watched_ms = usual.max(before.level);
         let is_old = |it: &LatencySample| it.age_ms >= watched_ms;
         let mut queue = before.queue;
-        let has_queue = queue.test(samples.iter().filter(|it| is_old(it)), watched_ms, median);
+        let ranks_rise = queue.test(samples.iter().filter(|it| is_old(it)), watched_ms, median);
 
         // Leave out open requests and long polls too. They are kept only after a change, in a rule
         // that normally has no long polls.
@@ -103,13 +103,14 @@ impl Fit {
         // Measure the slope: the covariance of time and load, divided by the variance of the load.
         let spread = (load_squared - load * load).max(f32::EPSILON.into());
 
-        // Unless the ranks show a queue, the slope's noise is at least that of the samples at unusual
-        // loads. A few slow requests among them would otherwise tilt the line.
+        // A few slow requests at unusual loads tilt the line. A queue must therefore stand out from
+        // their noise, and show in the ranks too. Only then does the slope have the ordinary noise.
+        let measured = (product - mean * load) / spread;
         let term = |it: &&LatencySample| ((it.ms - mean) * (it.load - load)).powi(2);
-        let of_outliers = if has_queue { 0.0 } else { samples.iter().map(term).sum() };
-        let slope_noise = (noise / spread).max(of_outliers / (count * spread).powi(2));
+        let of_outliers = samples.iter().map(term).sum::<f64>() / (count * spread).powi(2);
+        let has_queue = ranks_rise && measured > PROVEN_ERRORS * of_outliers.sqrt();
+        let slope_noise = (noise / spread).max(if has_queue { 0.0 } else { of_outliers });
         let slope_from = |assumed, standard_errors: f64| {
-            let measured = (product - mean * load) / spread;
             discount_noise(assumed, measured, standard_errors * standard_errors * slope_noise)
         };
 

@@ -21,7 +21,7 @@ impl Queue {
     ) -> bool {
         let evidence = evidence(samples, watched_ms, median);
         self.evidence = if evidence.is_finite() { evidence } else { 0.0 };
-        self.evidence + self.earlier_evidence.min(MAX_EARLIER_EVIDENCE) > REQUIRED_EVIDENCE
+        self.evidence + self.earlier_evidence > REQUIRED_EVIDENCE
     }
 
     /// Records a statistically significant slope. A steeper one from before is kept, because the
@@ -76,5 +76,3 @@ fn evidence<'a>(
 /// The evidence that shows a queue. It is high because the test is repeated many times a second, and
 /// a false proof lasts.
 const REQUIRED_EVIDENCE: f64 = 3.5;
-/// How much of that can come from earlier windows.
-const MAX_EARLIER_EVIDENCE: f64 = 2.0;

@@ -55,9 +55,10 @@ pub(crate) struct Stall {
 }
 
 impl Stall {
-    /// Adds a request that becomes overdue at the given moment.
+    /// Adds a request that becomes overdue at the given moment. Only the first request must be
+    /// overdue, because a brief pause often ends before the others are.
     pub(crate) fn expect_answer(&self, overdue: Moment) {
-        self.unanswered.add(overdue);
+        self.unanswered.add(if self.unanswered.is_empty() { overdue } else { Moment::START });
     }
 
     /// Records a response from any locality.

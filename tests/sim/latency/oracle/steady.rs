@@ -59,7 +59,7 @@ fn nightly_traffic_is_back_four_seconds_after_a_pause_of_all_regions() {
     });
 
     let mut findings = Findings::default();
-    findings.require("pauses that move the traffic", moves, 0.0..0.04);
+    findings.require("pauses that move the traffic", moves, 0.0..0.01);
     findings.assert_none();
 }
 
