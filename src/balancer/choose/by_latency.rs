@@ -11,8 +11,8 @@ use super::eligible::Eligible;
 use super::fitness::Fitness;
 use super::localities::{Localities, LocalityOffer};
 use super::names::is_one_name;
-use crate::estimate::Estimate;
 use crate::estimate::distance::is_nearby;
+use crate::estimate::{Estimate, MIN_MS};
 use crate::state::selector::Selector;
 
 /// The cost and round trip of the cheapest locality. Other localities must come close to both to
@@ -59,6 +59,17 @@ impl Cheapest {
     /// explorations.
     pub(crate) fn includes(&self, offer: &LocalityOffer) -> bool {
         self.admits(offer) && self.is_as_good(offer.cost, &offer.estimate)
+    }
+
+    /// How much shorter another locality's round trip is. The node's own zone is always the nearer
+    /// one, whatever the noise in the round trips says.
+    pub(super) fn head_start_of(&self, other: &Estimate) -> f64 {
+        let ms = self.net - other.net;
+        match (self.leaves_zone, other.leaves_zone) {
+            (false, true) => ms.min(-MIN_MS),
+            (true, false) => ms.max(MIN_MS),
+            _ => ms,
+        }
     }
 
     /// Whether a locality is within reach and can take a request. A hanging locality is admitted

@@ -32,7 +32,7 @@ impl Localities<'_> {
         let offer = self.offers.iter().find(|offer| offer.target == index);
         if let Some(offer) = offer {
             for (_, locality) in self.payers(offer) {
-                locality.earned.begin(cheapest.net - offer.estimate.net);
+                locality.earned.begin(cheapest.head_start_of(&offer.estimate));
             }
         }
 

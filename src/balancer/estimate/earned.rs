@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::moment::Moment;
 
-use super::durations::Durations;
+use super::durations::{Durations, TOLERANCE};
 use super::fit::FEW_SAMPLES;
 use super::shared::{Float, SharedMoment};
 
@@ -64,7 +64,11 @@ impl EarnedExplorations {
 
         let head_start_ms = self.head_start_ms.load();
         let is_nearer = head_start_ms > 0.0;
-        let to_beat = usual.quantile(if is_nearer { 0.5 } else { 0.25 }) + head_start_ms;
+        // If all requests take about the same time, the quartile may lie just above it.
+        let median = usual.quantile(0.5);
+        let of_usual =
+            if is_nearer { median } else { usual.quantile(0.25).min(median / TOLERANCE) };
+        let to_beat = of_usual + head_start_ms;
 
         let change = if service_ms >= to_beat {
             let means = (service_ms - head_start_ms.max(0.0)) / usual.mean();

@@ -91,6 +91,19 @@ fn young_quiet_rule_leaves_region_that_becomes_slow() {
 }
 
 #[test]
+fn young_rule_with_constant_times_stays_in_healthy_region() {
+    let mut findings = Findings::default();
+    // These times lie in all parts of a bucket of the histogram.
+    for mean_ms in [1_000.0, 1_030.0, 1_080.0, 1_150.0, 1_250.0] {
+        let start =
+            Start { rate: 0.1, mean_ms, sigma: 0.001, slowness: 1.0, healthy: 0, measured: 250 };
+        let left = seeds(2, 20).map(|seed| start.left(seed));
+        findings.require(&format!("{start:?}"), left, 0.0..0.05);
+    }
+    findings.assert_none();
+}
+
+#[test]
 fn young_rule_stays_in_healthy_region() {
     let mut findings = Findings::default();
     for rate in [0.1, 10.0] {
