@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use http::{Response, Version, request};
+use http::{Response, request};
 use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use crate::cache;
@@ -67,11 +67,6 @@ impl Pipeline {
         observe::begin(exchange);
 
         let admitted = self.before_target(exchange).await;
-        // Decide whether the response is written in a batch with others. That applies only to
-        // HTTP/1, because another task writes for HTTP/2 and HTTP/3. A local reply does not wait:
-        // hyper would drop it if a health checker half-closed its connection meanwhile.
-        let joins_batch = admitted.is_ok() && exchange.parts.version < Version::HTTP_2;
-
         let result = match admitted {
             // The future is boxed because few rules replay.
             Ok(()) if exchange.replaying.is_some() => {
@@ -93,10 +88,6 @@ impl Pipeline {
         keep_alive::discard_body(exchange, failure).await;
         keep_alive::decide(exchange, &mut response, failure, is_local);
         spliced::download(exchange, &mut response);
-
-        if joins_batch {
-            self.worker.write_batch.join().await;
-        }
         response
     }
 

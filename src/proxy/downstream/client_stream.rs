@@ -141,7 +141,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for ClientStream<T> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.shuts_down {
-            return Poll::Ready(Ok(()));
+            return self.poll_flush(cx);
         }
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }

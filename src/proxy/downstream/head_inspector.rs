@@ -22,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::downstream::client_stream::ClientStream;
 use crate::transport::activity::ConnectionActivity;
 use crate::transport::fields::headers::REQUEST_HEAD_BYTES;
+use crate::transport::outbox;
 
 /// A connection whose request heads are inspected while hyper reads them.
 pub(crate) struct HeadInspector<'a, T> {
@@ -210,7 +211,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for HeadInspector<'_, T> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.inner.borrow_mut()).poll_write(cx, bytes)
+        let write = || Pin::new(&mut *self.inner.borrow_mut()).poll_write(cx, bytes);
+        outbox::collect_small(bytes.len(), write)
     }
 
     fn poll_write_vectored(
@@ -218,7 +220,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for HeadInspector<'_, T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.inner.borrow_mut()).poll_write_vectored(cx, slices)
+        let write = || Pin::new(&mut *self.inner.borrow_mut()).poll_write_vectored(cx, slices);
+        outbox::collect_small(slices.iter().map(|slice| slice.len()).sum(), write)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -226,7 +229,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for HeadInspector<'_, T> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.inner.borrow_mut()).poll_flush(cx)
+        outbox::collect(|| Pin::new(&mut *self.inner.borrow_mut()).poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

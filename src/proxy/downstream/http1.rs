@@ -58,8 +58,13 @@ where
     async move {
         let finishing = loop {
             // Let hyper serve requests until it gives the stream back.
-            let serving =
-                serve_requests(stream, &service, Pin::new(&mut drain), &mut check, &mut state);
+            let serving = async {
+                let drain = Pin::new(&mut drain);
+                serve_requests(stream, &service, drain, &mut check, &mut state)
+                    .await
+                    .flushed()
+                    .await
+            };
 
             // Assign to `stream`, because a second binding would enlarge this future.
             let is_idle;
@@ -138,6 +143,20 @@ enum ConnectionStep<T> {
     /// The last response was written, and the client may still be sending.
     Linger(ClientStream<T>),
     Close,
+}
+
+impl<T: AsyncWrite + Unpin> ConnectionStep<T> {
+    /// Sends the end of the last response, for which hyper does not wait if it is in the outbox.
+    async fn flushed(mut self) -> ConnectionStep<T> {
+        use ConnectionStep::{Close, Idle, Linger, ReadHead, Shutdown};
+
+        if let Idle(stream) | ReadHead(stream) | Shutdown(stream) | Linger(stream) = &mut self
+            && stream.flush().await.is_err()
+        {
+            return Close;
+        }
+        self
+    }
 }
 
 /// Runs hyper on the connection, and checks the connection's deadlines whenever `check` elapses.

@@ -11,17 +11,18 @@ use tokio::net::TcpStream;
 
 use crate::downstream::stall_guard::ClientIo;
 use crate::exchange::client::Client;
+use crate::transport::outbox::Socket;
 use crate::transport::splice::download::Downloads;
 
 /// A client's socket over which bodies can be spliced.
 pub(crate) struct SplicingStream {
-    socket: TcpStream,
+    socket: Socket,
     client: Rc<Client>,
 }
 
 impl SplicingStream {
     /// Wraps the socket of this client, whose bodies may be spliced from now on.
-    pub(crate) fn new(socket: TcpStream, client: Rc<Client>) -> SplicingStream {
+    pub(crate) fn new(socket: Socket, client: Rc<Client>) -> SplicingStream {
         client.can_splice.set(true);
         SplicingStream { socket, client }
     }

@@ -14,6 +14,7 @@ use super::pause_watch::PauseWatch;
 use crate::transport::activity::ConnectionActivity;
 use crate::transport::bodies::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
+use crate::transport::outbox::Socket;
 use crate::transport::splice::pipe::PIPE_BYTES;
 use crate::transport::splice::tunnel::TunnelEnd;
 use crate::transport::stall::Stall;
@@ -36,7 +37,7 @@ pub(crate) trait ClientIo: AsyncRead + AsyncWrite + Unpin {
     }
 }
 
-impl ClientIo for TcpStream {
+impl ClientIo for Socket {
     fn socket(&self) -> Option<&TcpStream> {
         Some(self)
     }
@@ -185,12 +186,6 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // Write a single slice with `send`, which is cheaper than `writev`. This is common, because
-        // a small response is one TLS record.
-        if let [only] = slices {
-            return self.poll_write(cx, only);
-        }
-
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
         self.check_write(cx, written)
     }
@@ -226,7 +221,8 @@ mod tests {
         for (seconds, limit) in [(3_600, SPLICED_UNSENT_BYTES), (300, 4_096)] {
             let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             SockRef::from(&socket).set_tcp_notsent_lowat(4_096).unwrap();
-            let mut guard = StallGuard::new(socket, Rc::new(ConnectionActivity::new()));
+            let mut guard =
+                StallGuard::new(Socket::new(socket), Rc::new(ConnectionActivity::new()));
             guard.activity.allow_pause(Duration::from_secs(seconds));
             let mut cx = Context::from_waker(Waker::noop());
             assert!(guard.check_splice(&mut cx, Poll::Ready(Ok(1))).is_ready());

@@ -29,7 +29,6 @@ use crate::transport::displaceable::Limit;
 use crate::transport::handshake_queue::HandshakeQueue;
 use crate::transport::rule_shares::RuleShares;
 use crate::transport::splice::pipe::Pipes;
-use crate::transport::write_batch::WriteBatch;
 use crate::upstream::pool::ConnectionPool;
 use crate::upstream::relays::Relaying;
 
@@ -47,7 +46,6 @@ pub(crate) struct Worker {
     pub(crate) pipes: Rc<Pipes>,
     pub(crate) handshakes: Rc<HandshakeQueue>,
     pub(crate) lag: Lag,
-    pub(crate) write_batch: WriteBatch,
     pub(crate) rng: RefCell<SmallRng>,
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<RequestMetrics>,

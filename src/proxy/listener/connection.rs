@@ -36,6 +36,7 @@ use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
     OwnCertificate, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_TUNNEL_ALPN,
 };
+use crate::transport::outbox::Socket;
 
 /// The future that serves a connection whose protocol is known. It is boxed, so it takes only the
 /// memory that this kind of connection needs.
@@ -115,6 +116,7 @@ async fn open(
     let mut client = Client::new(address, None, gateway);
     client.port = port.name;
     let client = Rc::new(client);
+    let stream = Socket::new(stream);
 
     // Forward plain TCP if a rule without a server name takes all connections of this named port.
     let of_whole_port = port.name.and_then(|_| {
@@ -168,7 +170,7 @@ fn note_missing_header(pipeline: &Pipeline, address: IpAddr, has_hung_up: bool) 
 
 /// Performs the TLS handshake. Closes the connection and returns `None` if it fails or times out.
 async fn begin_tls(
-    stream: StallGuard<TcpStream>,
+    stream: StallGuard<Socket>,
     plain: Rc<Client>,
     port: &TrafficPort,
     is_only_for_nodes: bool,
@@ -272,7 +274,7 @@ fn is_hang_up(error: &io::Error) -> bool {
 
 /// Serves the requests or the detour of another node, until its certificate is revoked.
 async fn serve_node(
-    stream: Box<TlsStream<StallGuard<TcpStream>>>,
+    stream: Box<TlsStream<StallGuard<Socket>>>,
     service: ConnectionService,
     own: OwnCertificate,
     phase: watch::Receiver<TrafficPhase>,
@@ -316,7 +318,7 @@ async fn serve_node(
 
 /// Serves a client's requests in the HTTP version that ALPN has negotiated.
 async fn serve_http(
-    stream: Box<TlsStream<StallGuard<TcpStream>>>,
+    stream: Box<TlsStream<StallGuard<Socket>>>,
     service: ConnectionService,
     phase: watch::Receiver<TrafficPhase>,
 ) {

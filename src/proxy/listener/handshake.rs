@@ -25,8 +25,9 @@ use crate::listener::postgres;
 use crate::routes::sites::Routes;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, OwnCertificate, RELAY_PROTOCOLS, server_config};
+use crate::transport::outbox::Socket;
 
-type Stream = StallGuard<TcpStream>;
+type Stream = StallGuard<Socket>;
 
 /// The protocols and peers that a listening socket serves.
 #[derive(Clone)]

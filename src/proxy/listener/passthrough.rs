@@ -18,17 +18,18 @@ use crate::listener::hello::{HELLO_MAX, handshake_length};
 use crate::listener::postgres::SSL_REQUEST;
 use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
+use crate::transport::outbox::Socket;
 use crate::transport::proxy_header;
 use crate::transport::splice::tunnel::TunnelEnd;
 
 const LEAVE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-type Socket = StallGuard<TcpStream>;
+type Stream = StallGuard<Socket>;
 
 /// Passes a TLS connection through to a target until either side ends it. Closes the connection if
 /// no tunnel can be opened.
 pub(super) async fn serve_tls(
-    mut stream: Socket,
+    mut stream: Stream,
     plain: Rc<Client>,
     PassedHello { name, bytes: mut hello, is_postgres }: PassedHello,
     pipeline: Rc<Pipeline>,
@@ -58,13 +59,13 @@ pub(super) async fn serve_tls(
 }
 
 /// Forwards a plain TCP connection to a target until either side ends it.
-pub(super) async fn serve_tcp(stream: Socket, plain: &Client, pipeline: &Pipeline) {
+pub(super) async fn serve_tcp(stream: Stream, plain: &Client, pipeline: &Pipeline) {
     forward(stream, |it| &it.inner, passthrough_client(plain), Carried::Tcp, pipeline).await;
 }
 
 /// Forwards the decrypted bytes of a connection whose TLS this node has terminated.
 pub(super) async fn serve_terminated(
-    stream: Box<TlsStream<Socket>>,
+    stream: Box<TlsStream<Stream>>,
     client: Rc<Client>,
     pipeline: &Pipeline,
 ) {
@@ -159,7 +160,7 @@ fn reset_on_drop(socket: &TcpStream) {
 
 /// Collects the bytes that follow the hello in `early`. Resolves once the client has closed its
 /// sending direction, after which it cannot complete a handshake.
-async fn read_until_gone(stream: &mut Socket, early: &mut Vec<u8>) {
+async fn read_until_gone(stream: &mut Stream, early: &mut Vec<u8>) {
     while early.len() < HELLO_MAX {
         if !matches!(stream.read_buf(early).await, Ok(1..)) {
             return;

@@ -55,9 +55,9 @@ use crate::pipeline::Pipeline;
 use crate::routes::sites::Routes;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::flow_control::window;
+use crate::transport::outbox;
 use crate::transport::splice::pipe::Pipes;
 use crate::transport::stall;
-use crate::transport::write_batch::WriteBatch;
 use crate::upstream::dial::{Distance, TargetDialer};
 use crate::upstream::http1::read_size;
 use crate::upstream::idle_budget::IdleBudget;
@@ -298,6 +298,7 @@ fn run(
     let pipeline = pipeline(config, cache, connections.clone());
 
     runtime.block_on(async {
+        tokio::task::spawn_local(outbox::run());
         tokio::task::spawn_local(pipeline.worker.pool.clone().run_upkeep());
         if let Some(inboxes) = &inboxes {
             pipeline.worker.pool.share_with_other_threads(inboxes);
@@ -386,7 +387,6 @@ pub(crate) fn pipeline(
         pipes: Pipes::new(config.bounds.pipes, config.metrics.clone()),
         handshakes: Rc::default(),
         lag: Lag::default(),
-        write_batch: WriteBatch::default(),
         rng: RefCell::new(SmallRng::from_rng(&mut rand::rng())),
         clock: config.clock,
         metrics: config.metrics.clone(),

@@ -21,6 +21,7 @@ use tradewind_platform::tls::client_files::Alpn;
 
 use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::OwnCertificate;
+use crate::transport::outbox::Socket;
 use crate::transport::proxy_header;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::http1::connection::Http1Connection;
@@ -66,7 +67,7 @@ enum Visibility {
 
 /// A new TCP connection.
 struct Connected {
-    stream: TcpStream,
+    stream: Socket,
     address: SocketAddr,
     /// The duration of the TCP handshake, which is one round trip.
     rtt: Duration,
@@ -258,7 +259,7 @@ impl TargetDialer {
         if let Some(replica) = attempt.replica.take() {
             replica.connected(ip, result.is_ok());
         }
-        Ok(Connected { stream: result?, address, rtt: begun.elapsed() })
+        Ok(Connected { stream: Socket::new(result?), address, rtt: begun.elapsed() })
     }
 
     /// Whether the peer is far enough away that its connections move between threads, and that

@@ -31,6 +31,7 @@ use crate::transport::failure::RequestFailure;
 use crate::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
+use crate::transport::outbox::Socket;
 use crate::upstream::dial::Distance;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::parents::Parents;
@@ -139,6 +140,7 @@ impl Relaying {
         let _ = stream.set_nodelay(true);
         tcp::enable_quick_keep_alive(&stream);
 
+        let stream = Socket::new(stream);
         Ok(match delay {
             Some(delay) => Box::new(Delayed::varying(stream, delay)),
             None => Box::new(stream),

@@ -9,6 +9,8 @@ use tokio_rustls::client::TlsStream;
 use tradewind_platform::net::distance::Delayed;
 use tradewind_platform::net::tcp;
 
+use crate::transport::outbox::Socket;
+
 pub(crate) trait TargetStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// Registers the stream's socket and timers with the current thread's runtime, after the stream
     /// has moved from another thread.
@@ -58,9 +60,9 @@ impl<T: TargetStream> TargetStream for Delayed<T> {
 
 impl TargetStream for Empty {}
 
-impl TargetStream for TcpStream {
+impl TargetStream for Socket {
     fn rebind(&mut self) -> io::Result<()> {
-        *self = TcpStream::from_std(self.as_fd().try_clone_to_owned()?.into())?;
+        *self = Socket::new(TcpStream::from_std(self.as_fd().try_clone_to_owned()?.into())?);
         Ok(())
     }
 

@@ -32,6 +32,7 @@ use crate::transport::bodies::read_ahead;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::outbox;
 use crate::upstream::head_size::HeadSize;
 use crate::upstream::pool::Lease;
 use crate::upstream::sharing::{Reservation, Usage};
@@ -285,10 +286,11 @@ impl Sender<'_> {
                 return Box::pin(self.transmit_on_trial(*size, connection, plan)).await;
             }
         };
-        // Restart the clock after waiting for the write batch, because that wait is not the
-        // target's latency.
-        if !lease.is_http2() && worker.write_batch.join().await {
-            let queued = std::mem::replace(&mut begun, Instant::now());
+        // Restart the clock after waiting for the outbox, because that wait is not the target's
+        // latency.
+        if !lease.is_http2() && outbox::join() {
+            let sent = lease.wait_for_outbox().await.unwrap_or_else(Instant::now);
+            let queued = std::mem::replace(&mut begun, sent);
             worker.lag.note(queued, begun);
         }
         let sent = worker.clock.at(begun.into_std());

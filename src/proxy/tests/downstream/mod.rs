@@ -1,5 +1,6 @@
 //! Connections from clients: protocols, TLS and limits.
 
+mod batched_writes;
 mod bounds;
 mod buffering;
 pub(super) mod draining;

@@ -18,6 +18,7 @@ use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 
 use super::pipe::{PIPE_BYTES, Pipe, Pipes};
+use crate::transport::outbox::Socket;
 
 /// The buffer into which all placeholders point. A placeholder is a frame that hyper gets instead
 /// of the bytes in a pipe, so its content is never read.
@@ -55,7 +56,7 @@ impl Downloads {
     /// bytes from the pipe.
     pub(crate) fn poll_write(
         &self,
-        to: &mut TcpStream,
+        to: &mut Socket,
         slices: &[IoSlice<'_>],
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
@@ -68,6 +69,7 @@ impl Downloads {
         let mut held = self.pipe.borrow_mut();
         match (rest.first(), &mut *held) {
             (Some(placeholder), Some(pipe)) if before.iter().all(|slice| slice.is_empty()) => {
+                ready!(to.poll_unsent(cx))?;
                 let sent = ready!(pipe.poll_send(to, placeholder.len(), cx));
                 if pipe.bytes() == 0 {
                     *held = None;

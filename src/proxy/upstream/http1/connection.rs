@@ -241,6 +241,10 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         self.outgoing.progress()
     }
 
+    pub(crate) fn queue_request(&mut self, cx: &mut Context<'_>) -> bool {
+        self.outgoing.queue(&mut self.stream, cx)
+    }
+
     /// Sends the request and waits for the response head.
     ///
     /// `on_hints` receives the fields of each 103 (Early Hints). The connection does not store

@@ -14,6 +14,7 @@ use crate::transport::exchange_error::ExchangeError;
 use crate::transport::fields::header_presence::HeaderPresence;
 use crate::transport::fields::headers;
 use crate::transport::fields::headers::FieldSink;
+use crate::transport::outbox;
 use crate::transport::splice::upload::SplicedUpload;
 use crate::upstream::stream::TargetStream;
 
@@ -178,6 +179,17 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
     /// Returns the body if nothing of the request was sent.
     pub(super) fn take_unsent(&mut self) -> Option<B> {
         if self.progress > 0 { None } else { self.body.take().map(|(body, _)| body) }
+    }
+
+    /// Puts a small request without a body into the outbox, and returns whether it has. `poll`
+    /// finishes sending it, and reports errors.
+    ///
+    /// A request with a body is left to `poll`, because queued bytes count as sent, so that
+    /// `take_unsent` would keep the body even if the kernel refused them.
+    pub(super) fn queue<T: TargetStream>(&mut self, to: &mut T, cx: &mut Context<'_>) -> bool {
+        self.body.is_none()
+            && self.text.len() <= outbox::MAX_MESSAGE_BYTES
+            && matches!(outbox::collect(|| self.write(to, cx)), Poll::Ready(Ok(())))
     }
 
     /// Sends as much as possible; ready once the whole request is sent.

@@ -1,5 +1,6 @@
 //! Runs one exchange on a leased connection, and returns the connection to its pool.
 
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use super::{Carrier, Lease};
 use crate::transport::bodies::body::{BodyTimeouts, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::fields::header_presence::HeaderPresence;
+use crate::transport::outbox;
 use crate::upstream::connection_auth::BoundConnections;
 use crate::upstream::dial::OpenedConnection;
 use crate::upstream::http1::request::BodyFraming;
@@ -82,6 +84,14 @@ impl Lease {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
         self.poll_head_with_hints(cx, &drop)
+    }
+
+    /// Waits for the thread's batch of writes. Returns when the batch began if it has sent the
+    /// request, which is otherwise still unsent.
+    pub(crate) async fn wait_for_outbox(&mut self) -> Option<tokio::time::Instant> {
+        let Carrier::Http1(connection) = &mut self.carrier else { return None };
+        let is_queued = poll_fn(|cx| Poll::Ready(connection.queue_request(cx))).await;
+        is_queued.then_some(outbox::wait().await)
     }
 
     /// Like `poll_head`, but `on_hints` receives the fields of each 103 (Early Hints).

@@ -14,6 +14,7 @@ use tradewind_balancer::evidence::ComparisonResult;
 use super::*;
 use crate::tests::link::drop_packets;
 use crate::tests::test_proxy::eventually;
+use crate::transport::outbox::Socket;
 use crate::upstream::endpoint::Learned;
 use crate::upstream::path::NetworkPath;
 use crate::upstream::remote::Remote;
@@ -23,7 +24,7 @@ fn connected(learned: &Arc<Learned>, finding: ComparisonResult) -> (Watched, std
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     near.set_nonblocking(true).unwrap();
-    let near = TcpStream::from_std(near).unwrap();
+    let near = Socket::new(TcpStream::from_std(near).unwrap());
 
     let watch = Rc::new(ConnectionWatch::of(&near));
     watch.set_ways(WaysKey { route: 1, ..WaysKey::default() }, || Box::new(finding));
