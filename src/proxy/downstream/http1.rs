@@ -35,6 +35,7 @@ use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::RequestFailure;
 use crate::transport::fields::headers::{MAX_FIELDS, REQUEST_HEAD_BYTES};
+use crate::transport::outbox;
 use crate::transport::reused_timer::Timer;
 use crate::transport::splice::tunnel::TunnelEnd;
 
@@ -243,6 +244,11 @@ where
         stream.set_shuts_down(true);
         Box::pin(async move { tunnel.carry(&mut stream, unread).await }).await;
         return ConnectionStep::Close;
+    }
+
+    // Leave the last response in its batch, from which the shutdown would take it.
+    if outbox::is_due() {
+        outbox::wait().await;
     }
 
     // Let hyper finish, and linger if the client may still be sending.

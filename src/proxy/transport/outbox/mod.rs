@@ -95,7 +95,7 @@ pub(crate) fn collect_small<R>(bytes: usize, write: impl FnOnce() -> R) -> R {
     if bytes <= MAX_MESSAGE_BYTES && join() { collect(write) } else { write() }
 }
 
-/// Waits for the batch that the caller has just joined, and returns when it began to be sent.
+/// Waits for the batch that [`is_due`], and returns when it began to be sent.
 pub(crate) async fn wait() -> Instant {
     let before = OUTBOX.with_borrow(|outbox| outbox.batches);
     poll_fn(|cx| {
@@ -109,15 +109,13 @@ pub(crate) async fn wait() -> Instant {
     .await
 }
 
-/// Adds a socket to the next batch. Returns false if none is due.
-fn add(writer: &SharedWriter) -> bool {
-    OUTBOX.with_borrow_mut(|outbox| {
-        let is_due = outbox.members > 0;
-        if is_due {
-            outbox.queued.push(writer.clone());
-        }
-        is_due
-    })
+/// Whether a batch is about to be sent.
+pub(crate) fn is_due() -> bool {
+    OUTBOX.with_borrow(|outbox| outbox.members > 0)
+}
+
+fn add(writer: SharedWriter) {
+    OUTBOX.with_borrow_mut(|outbox| outbox.queued.push(writer));
 }
 
 /// The size of the largest message that is worth a copy.

@@ -121,10 +121,11 @@ impl Socket {
             return None;
         }
 
-        let is_in_batch =
-            writer.owner.is_some() || writer.unsent.is_empty() && super::add(&self.writer);
-        if !is_in_batch {
-            return None;
+        if writer.owner.is_none() {
+            if !writer.unsent.is_empty() || !super::is_due() {
+                return None;
+            }
+            super::add(self.writer.clone());
         }
 
         writer.unsent.reserve(length);
