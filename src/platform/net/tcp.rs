@@ -131,6 +131,13 @@ pub fn has_ended(socket: &TcpStream) -> bool {
     socket.peer_addr().is_err()
 }
 
+/// Whether the peer has neither sent anything that is unread, nor closed the connection. Unlike Tokio's
+/// readiness, which a busy thread updates late, this asks the kernel.
+pub fn is_quiet(socket: &TcpStream) -> bool {
+    let peeked = rustix::net::recv(socket, &mut [0; 1], rustix::net::RecvFlags::PEEK);
+    peeked == Err(rustix::io::Errno::WOULDBLOCK)
+}
+
 /// The round-trip time as measured by the kernel, which a busy process does not inflate.
 pub fn round_trip(socket: &TcpStream) -> Option<Duration> {
     sock_diag::round_trip(socket.local_addr().ok()?, socket.peer_addr().ok()?)

@@ -152,6 +152,8 @@ impl FailedSend {
         let delivery = if let Some(unsent) = lease.take_unsent() {
             body.put_back(unsent);
             RequestDelivery::Unsent
+        } else if lease.is_unsent() {
+            RequestDelivery::Unsent
         } else if is_refused {
             body.take_back(lease, broken.is_above_goaway());
             RequestDelivery::Unsent

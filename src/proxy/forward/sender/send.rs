@@ -286,15 +286,22 @@ impl Sender<'_> {
                 return Box::pin(self.transmit_on_trial(*size, connection, plan)).await;
             }
         };
+
+        let is_repeatable = self.body.is_repeatable(plan.retries());
         // Restart the clock after waiting for the outbox, because that wait is not the target's
         // latency.
         if !lease.is_http2() && outbox::join() {
-            let sent = lease.wait_for_outbox().await.unwrap_or_else(Instant::now);
+            let sent = lease.wait_for_outbox(is_repeatable).await.unwrap_or_else(Instant::now);
             let queued = std::mem::replace(&mut begun, sent);
             worker.lag.note(queued, begun);
         }
         let sent = worker.clock.at(begun.into_std());
         self.attempt.sent(sent);
+
+        // Once this request is written to a connection that the target has closed, it is lost.
+        if !is_repeatable && lease.has_just_closed() {
+            return Err(self.broken_exchange(&ExchangeError::Ended, &mut lease, connection, plan));
+        }
 
         // Wait for the response head.
         let idle = self.attempt.route.payload.policy.timeouts.idle;

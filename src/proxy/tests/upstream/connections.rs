@@ -16,7 +16,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tradewind_model::lock::Locked;
 
+use crate::tests::test_proxy::eventually;
 use crate::transport::exchange_error::ExchangeError;
+use crate::transport::outbox::Socket;
 use crate::upstream::http1::connection::{Http1Connection, TargetStream};
 use crate::upstream::http1::request::BodyFraming;
 
@@ -155,4 +157,18 @@ async fn stale_connection_fails_immediately_with_body_unsent() {
     let (mut connection, _sender) = upload(&stream);
     assert_matches!(poll_status(&mut connection).await, Some(Err(ExchangeError::Ended)));
     assert!(connection.take_unsent().is_some(), "the body is as it was");
+}
+
+#[tokio::test]
+async fn close_is_noticed_before_the_runtime_has_polled_the_socket() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let stream = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let mut connection: Connection = Http1Connection::new(Box::new(Socket::new(stream)));
+    assert!(connection.is_ready() && !connection.has_just_closed());
+
+    drop(listener.accept().unwrap());
+
+    // This blocks the runtime, as the other tasks of a busy thread do.
+    eventually("the close arrives", || connection.has_just_closed());
+    assert!(connection.is_ready(), "the runtime does not know yet");
 }

@@ -18,6 +18,7 @@ use http::{Response, StatusCode};
 use http_body::{Body, Frame};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::unconstrained;
+use tradewind_platform::net::tcp;
 
 use super::decoder::{DecodeStep, Decoder};
 use super::keep_alive::ReuseLimits;
@@ -157,6 +158,12 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         read.poll(&mut Context::from_waker(Waker::noop())).is_pending()
     }
 
+    /// Whether the target has closed the connection since `is_ready`, or is about to. This takes a
+    /// system call.
+    pub(crate) fn has_just_closed(&self) -> bool {
+        self.stream.carrier().is_some_and(|socket| !tcp::is_quiet(socket))
+    }
+
     /// Begins an exchange. `head` writes the request head without framing fields and the final
     /// empty line.
     pub(crate) fn begin(
@@ -237,7 +244,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
     }
 
     /// Returns a counter that increases whenever sending the request makes progress.
-    pub(super) fn progress(&self) -> u64 {
+    pub(in crate::upstream) fn progress(&self) -> u64 {
         self.outgoing.progress()
     }
 
@@ -465,7 +472,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         self.remote.watch.read();
 
         self.reuse_limits.read(Instant::now);
-        self.read_size.record(length, Instant::now);
+        self.read_size.record(length, capacity, Instant::now);
 
         // Copy a short read, so that bytes which wait for a slow client do not keep a mostly empty
         // buffer allocated.

@@ -55,8 +55,9 @@ impl ReadSize {
         self.bytes
     }
 
-    /// Records that a read has returned `length` bytes.
-    pub(super) fn record(&mut self, length: usize, now: impl FnOnce() -> Instant) {
+    /// Records that a read has returned `length` bytes. It had less `room` than `next` has allowed
+    /// if the body was about to end.
+    pub(super) fn record(&mut self, length: usize, room: usize, now: impl FnOnce() -> Instant) {
         if self.bytes >= USUAL_LIMIT && length >= USUAL_LIMIT / 2 {
             let reads = self.streak.map_or(1, |(reads, _)| reads.saturating_add(1));
             self.streak = Some((reads, now()));
@@ -65,7 +66,7 @@ impl ReadSize {
             }
         }
 
-        if length >= self.bytes {
+        if length >= room {
             let limit = if self.place.is_some() { LARGE } else { USUAL_LIMIT };
             self.bytes = (self.bytes * 2).min(limit);
         } else if length < self.bytes / 2 {
@@ -105,7 +106,7 @@ mod tests {
         let fill = |_| {
             *now += pause;
             let length = size.next(|| *now);
-            size.record(length, || *now);
+            size.record(length, length, || *now);
             length
         };
         (0..count).map(fill).max().unwrap()
@@ -123,6 +124,15 @@ mod tests {
         assert_eq!(read(size, now, 10, PROMPT), LARGE);
         assert_eq!(read(size, now, 100, PROMPT * 2), USUAL_LIMIT);
         assert_eq!(read(size, now, 20, PROMPT), LARGE);
+    }
+
+    #[test]
+    fn end_of_a_body_does_not_shrink_the_reads_of_the_next() {
+        let (size, now) = (&mut ReadSize::new(), &mut Instant::now());
+        read(size, now, 4, Duration::ZERO);
+
+        size.record(100, 100, || *now);
+        assert_eq!(size.next(|| *now), USUAL_LIMIT);
     }
 
     #[test]

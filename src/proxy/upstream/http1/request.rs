@@ -183,9 +183,6 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
 
     /// Puts a small request without a body into the outbox, and returns whether it has. `poll`
     /// finishes sending it, and reports errors.
-    ///
-    /// A request with a body is left to `poll`, because queued bytes count as sent, so that
-    /// `take_unsent` would keep the body even if the kernel refused them.
     pub(super) fn queue<T: TargetStream>(&mut self, to: &mut T, cx: &mut Context<'_>) -> bool {
         self.body.is_none()
             && self.text.len() <= outbox::MAX_MESSAGE_BYTES

@@ -87,10 +87,14 @@ impl Lease {
     }
 
     /// Waits for the thread's batch of writes. Returns when the batch began if it has sent the
-    /// request, which is otherwise still unsent.
-    pub(crate) async fn wait_for_outbox(&mut self) -> Option<tokio::time::Instant> {
+    /// request, which is otherwise still unsent. A queued request counts as sent, even if the kernel
+    /// refuses it later.
+    pub(crate) async fn wait_for_outbox(
+        &mut self,
+        may_queue: bool,
+    ) -> Option<tokio::time::Instant> {
         let Carrier::Http1(connection) = &mut self.carrier else { return None };
-        let is_queued = poll_fn(|cx| Poll::Ready(connection.queue_request(cx))).await;
+        let is_queued = may_queue && poll_fn(|cx| Poll::Ready(connection.queue_request(cx))).await;
         is_queued.then_some(outbox::wait().await)
     }
 
@@ -114,6 +118,17 @@ impl Lease {
             Carrier::Http2(exchange) => exchange.take_unsent(),
             _ => None,
         }
+    }
+
+    /// Whether no byte of an HTTP/1.1 request was sent. Unlike `take_unsent`, this includes requests
+    /// without a body.
+    pub(crate) fn is_unsent(&self) -> bool {
+        matches!(&self.carrier, Carrier::Http1(connection) if connection.progress() == 0)
+    }
+
+    /// Whether the target has just closed this reused HTTP/1.1 connection.
+    pub(crate) fn has_just_closed(&self) -> bool {
+        self.reused && matches!(&self.carrier, Carrier::Http1(it) if it.has_just_closed())
     }
 
     pub(crate) fn http2(&mut self) -> Option<&mut Http2Exchange> {
