@@ -22,7 +22,7 @@ use crate::upstream::pool::Lease;
 /// the task.
 pub(crate) struct ResponseAhead {
     queue: Rc<FrameQueue>,
-    receiving: AbortHandle,
+    receiving: Option<AbortHandle>,
 }
 
 /// The frames that have been received but not yet passed on to the client.
@@ -52,8 +52,11 @@ impl ResponseAhead {
         let queue = Rc::<FrameQueue>::default();
         queue.left.set(lease.size_hint().exact());
 
-        let receiving = receive(lease, queue.clone(), most, buffers, timeouts, open);
-        let receiving = tokio::task::spawn_local(receiving).abort_handle();
+        // Take what has arrived at once, so that it is sent together with the head.
+        let mut receiving = Box::pin(receive(lease, queue.clone(), most, buffers, timeouts, open));
+        let polled = receiving.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let receiving =
+            polled.is_pending().then(|| tokio::task::spawn_local(receiving).abort_handle());
         ResponseAhead { queue, receiving }
     }
 
@@ -91,8 +94,8 @@ impl ResponseAhead {
 impl Drop for ResponseAhead {
     fn drop(&mut self) {
         // Aborting the task closes the connection of an incomplete response.
-        if !self.queue.ended.get() {
-            self.receiving.abort();
+        if let Some(receiving) = self.receiving.as_ref().filter(|_| !self.queue.ended.get()) {
+            receiving.abort();
         }
     }
 }
