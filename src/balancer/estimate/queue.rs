@@ -1,4 +1,4 @@
-//! Decides whether requests queue at a locality's targets, and remembers the answer.
+//! Decides whether requests queue at a locality's targets, and remembers the evidence.
 
 use super::history::LatencySample;
 

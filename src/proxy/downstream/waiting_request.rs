@@ -1,6 +1,6 @@
 //! The request that an HTTP/1.1 connection is serving, which can be polled without hyper.
 //!
-//! A request wakes its task several times before its response is ready: for its turn to write, and for
+//! A request wakes its task several times before its response is ready: for the outbox, and for
 //! its target. Each time hyper would also try to read and to flush the client's socket, which takes a
 //! twentieth of the instructions of a small request. So hyper has a waker of its own, and is polled only
 //! if that was woken or the response is ready.

@@ -10,6 +10,7 @@ use std::thread::spawn;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
+use tradewind_platform::net::tcp::{self, Unacknowledged};
 
 use super::test_proxy::eventually;
 
@@ -80,6 +81,13 @@ impl Link {
 
     pub(super) fn received(&self) -> usize {
         self.received.load(Relaxed)
+    }
+
+    /// Whether a client has sent bytes that the link has not acknowledged.
+    pub(super) fn has_lost_bytes(&self) -> bool {
+        self.accepted.lock().unwrap().iter().filter_map(|near| near.peer_addr().ok()).any(
+            |client| matches!(tcp::unanswered(client, self.address), Unacknowledged::Bytes(1..)),
+        )
     }
 
     /// Silences the open connections. New ones work.

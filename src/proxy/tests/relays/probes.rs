@@ -252,6 +252,7 @@ fn post_to_dead_relay_fails_fast_only_if_another_works() {
         std::thread::scope(|scope| {
             let asking = scope.spawn(|| post(&first, "order"));
             eventually("the request has chosen its relay", || chosen.take_requested());
+            eventually("the request is on its way", || links[0].has_lost_bytes());
             chosen.replace_state(RelayState::Unreachable);
             assert_eq!(status(&asking.join().unwrap()), expected);
         });
