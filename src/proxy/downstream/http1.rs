@@ -30,6 +30,7 @@ use crate::downstream::lingering::linger;
 use crate::downstream::service::{ClientLiveness, ConnectionService};
 use crate::downstream::waiting_request::WaitingRequest;
 use crate::downstream::{head_buffer, head_inspector, http2};
+use crate::exchange::body::tunnel::Tunnel;
 use crate::transport::activity::ConnectionActivity;
 use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
@@ -240,10 +241,7 @@ where
     // Run the tunnel, if a response has turned the connection into one.
     if let Some(tunnel) = tunnel {
         let unread = serving.into_parts().read_buf;
-        let mut stream = stream.into_inner();
-        stream.set_shuts_down(true);
-        Box::pin(async move { tunnel.carry(&mut stream, unread).await }).await;
-        return ConnectionStep::Close;
+        return Box::pin(carry(tunnel, stream.into_inner(), unread)).await;
     }
 
     // Leave the last response in its batch, from which the shutdown would take it.
@@ -257,6 +255,16 @@ where
     if complete && (stream.has_unread() || client.activity.may_send_on()) {
         return ConnectionStep::Linger(stream);
     }
+    ConnectionStep::Close
+}
+
+async fn carry<T: TunnelEnd>(
+    tunnel: Tunnel,
+    mut stream: ClientStream<T>,
+    unread: Bytes,
+) -> ConnectionStep<T> {
+    stream.set_shuts_down(true);
+    tunnel.carry(&mut stream, unread).await;
     ConnectionStep::Close
 }
 

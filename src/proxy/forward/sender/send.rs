@@ -14,6 +14,7 @@ use tradewind_balancer::plan::{
 };
 
 use crate::compare::TestQuestion;
+use crate::exchange::worker::Worker;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::connect::Connector;
 use crate::forward::connect::large_head::{self, LargeHead};
@@ -288,12 +289,8 @@ impl Sender<'_> {
         };
 
         let is_repeatable = self.body.is_repeatable(plan.retries());
-        // Restart the clock after waiting for the outbox, because that wait is not the target's
-        // latency.
         if !lease.is_http2() && outbox::join() {
-            let sent = lease.wait_for_outbox(is_repeatable).await.unwrap_or_else(Instant::now);
-            let queued = std::mem::replace(&mut begun, sent);
-            worker.lag.note(queued, begun);
+            begun = wait_for_outbox(&mut lease, is_repeatable, worker, begun).await;
         }
         let sent = worker.clock.at(begun.into_std());
         self.attempt.sent(sent);
@@ -501,4 +498,17 @@ impl Sender<'_> {
     fn fail(&mut self, failed: FailedSend) -> SendFailure {
         self.last_error.record(failed, &self.body)
     }
+}
+
+/// Returns when the request is sent. Its clock restarts then, because the wait is not the target's
+/// latency.
+async fn wait_for_outbox(
+    lease: &mut Lease,
+    is_repeatable: bool,
+    worker: &Worker,
+    queued: Instant,
+) -> Instant {
+    let sent = lease.wait_for_outbox(is_repeatable).await.unwrap_or_else(Instant::now);
+    worker.lag.note(queued, sent);
+    sent
 }
