@@ -59,7 +59,6 @@ use crate::transport::outbox;
 use crate::transport::splice::pipe::Pipes;
 use crate::transport::stall;
 use crate::upstream::dial::{Distance, TargetDialer};
-use crate::upstream::http1::read_size;
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::pool::ConnectionPool;
 use crate::upstream::pool::takeover::Inboxes;
@@ -290,7 +289,6 @@ fn run(
 ) {
     let bounds = config.bounds;
     window::limit_budget(bounds.windows);
-    read_size::limit_by_windows(bounds.windows);
     cuts::count_in(config.metrics.clone());
     stall::configure(config.shedding.stalls.clone(), bounds.stalled);
 

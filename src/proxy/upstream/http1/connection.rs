@@ -22,7 +22,6 @@ use tradewind_platform::net::tcp;
 
 use super::decoder::{DecodeStep, Decoder};
 use super::keep_alive::ReuseLimits;
-use super::read_size::ReadSize;
 use super::request::{BodyFraming, Outgoing};
 use super::response::{self, ParsedHead};
 use crate::transport::bodies::body::RequestBody;
@@ -61,7 +60,8 @@ pub(crate) struct Http1Connection<B = RequestBody> {
     pub(in crate::upstream) reuse_limits: ReuseLimits,
     pub(crate) round_trip: RoundTrip,
     pub(crate) remote: Remote,
-    read_size: ReadSize,
+    /// How many bytes of a body to read at once.
+    read_size: usize,
     /// An error from sending the request, which the response body returns next.
     broken: Option<ExchangeError>,
     /// The task that reads the response while another task sends the request.
@@ -112,7 +112,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             reuse_limits: ReuseLimits::UNLIMITED,
             round_trip: RoundTrip::new(rtt),
             remote,
-            read_size: ReadSize::new(),
+            read_size: READ_SIZE_MIN,
             broken: None,
             reader: None,
         }
@@ -407,11 +407,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
             }
 
             // Decode the bytes that were already read.
-            let step = self.decoder.step(&mut self.unread);
-            if self.decoder.is_over() {
-                self.read_size.slow_down();
-            }
-            match step {
+            match self.decoder.step(&mut self.unread) {
                 Ok(DecodeStep::Data(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
                 Ok(DecodeStep::Trailers(fields)) => {
                     return Poll::Ready(Some(Ok(Frame::trailers(fields))));
@@ -459,7 +455,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
     /// Reads more of the body after `unread` has been consumed. Returns false at EOF.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<bool>> {
         let left = self.decoder.left().and_then(|left| usize::try_from(left).ok());
-        let capacity = self.read_size.next(Instant::now).min(left.unwrap_or(usize::MAX));
+        let capacity = left.map_or(self.read_size, |left| left.min(self.read_size));
         let mut bytes = BytesMut::with_capacity(capacity);
 
         let length = match pin!(self.stream.read_buf(&mut bytes)).poll(cx)? {
@@ -472,7 +468,11 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Connection<B> {
         self.remote.watch.read();
 
         self.reuse_limits.read(Instant::now);
-        self.read_size.record(length, capacity, Instant::now);
+        if length == bytes.capacity() {
+            self.read_size = (self.read_size * 2).min(READ_SIZE_MAX);
+        } else if length < self.read_size / 2 {
+            self.read_size = (self.read_size / 2).max(READ_SIZE_MIN);
+        }
 
         // Copy a short read, so that bytes which wait for a slow client do not keep a mostly empty
         // buffer allocated.
@@ -520,6 +520,11 @@ thread_local! {
 /// How many bytes are scanned again, because a head's final CR LF CR LF may span two reads.
 const RESCANNED_BYTES: usize = 3;
 const HEAD_BUFFER_BYTES: usize = 16 << 10;
+/// The initial read size for a body. The size doubles whenever a read fills the buffer.
+const READ_SIZE_MIN: usize = 8 << 10;
+/// Reads of 256 KiB would save a tenth of the CPU time of a download over TLS. But a client can stall
+/// at any moment, and would then keep 0.4 MiB more in memory.
+const READ_SIZE_MAX: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests;

@@ -12,5 +12,4 @@ pub(crate) mod upload;
 mod decoder;
 mod fields;
 mod keep_alive;
-pub(crate) mod read_size;
 mod response;
