@@ -48,7 +48,8 @@ fn sync_writes_pools_to_node_during_orchestrator_outage() {
 
     sync.kill();
     run_at(first);
-    let _sync = orchestrator.sync(&daemon, "a-", &flags);
+    let sync = orchestrator.sync(&daemon, "a-", &flags);
+    sync.logs("wrote a pool directly to a node");
     wait_for_pool(peer, first, "override");
 
     // The node is frozen, so it hands its overrides in only after a newer state has been written.
