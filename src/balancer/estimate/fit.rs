@@ -66,7 +66,7 @@ impl Fit {
         }
 
         let count = samples.len() as f64;
-        let [mean, load, squared, load_squared, product] = regression_means(&samples);
+        let means @ [mean, load, squared, ..] = regression_means(&samples);
 
         let mut quantile = |share: f64| {
             let index = (share * count) as usize;
@@ -100,29 +100,17 @@ impl Fit {
         let is_slow = own_median > 2.0 * median && (has_changed || level > usual);
         let refuted_below = if is_slow { quantile(0.25) / 2.0 } else { 0.0 };
 
-        // Measure the slope: the covariance of time and load, divided by the variance of the load.
-        let spread = (load_squared - load * load).max(f32::EPSILON.into());
-
-        // A few slow requests at unusual loads tilt the line. A queue must therefore stand out from
-        // their noise, and show in the ranks too. Only then does the slope have the ordinary noise.
-        let measured = (product - mean * load) / spread;
-        let term = |it: &&LatencySample| ((it.ms - mean) * (it.load - load)).powi(2);
-        let of_outliers = samples.iter().map(term).sum::<f64>() / (count * spread).powi(2);
-        let has_queue = ranks_rise && measured > PROVEN_ERRORS * of_outliers.sqrt();
-        let slope_noise = (noise / spread).max(if has_queue { 0.0 } else { of_outliers });
-        let slope_from = |assumed, standard_errors: f64| {
-            discount_noise(assumed, measured, standard_errors * standard_errors * slope_noise)
-        };
-
-        if has_queue {
-            queue.prove(slope_from(0.0, PROVEN_ERRORS).min(level / load));
+        let tilt = Tilt::of(&samples, means, noise, ranks_rise);
+        if tilt.has_queue {
+            queue.prove(tilt.slope_from(0.0, PROVEN_ERRORS).min(level / load));
         }
 
         // Estimate the final slope. If this locality is slower than the best other locality, assume
         // that load is the cause, until samples at other loads show otherwise.
         let of_load = (level - TOLERANCE * elsewhere).max(0.0) / load;
-        let slope = slope_from(of_load, DOUBTED_ERRORS).max(queue.proven_slope());
-        let floor = (level - slope * (2.0 * spread.sqrt()).min(load - 1.0)).clamp(0.0, elsewhere);
+        let slope = tilt.slope_from(of_load, DOUBTED_ERRORS).max(queue.proven_slope());
+        let below_mean = (2.0 * tilt.spread.sqrt()).min(load - 1.0);
+        let floor = (level - slope * below_mean).clamp(0.0, elsewhere);
 
         let samples = samples.len();
         Fit {
@@ -149,6 +137,39 @@ impl Fit {
     pub(crate) fn delay_of_others(&self, others: u32) -> f64 {
         let proven = self.queue.proven_slope() / self.slope.max(f64::MIN_POSITIVE);
         (self.time(others) - self.time(0)) * QUEUE_SURCHARGE * (0.25 + proven)
+    }
+}
+
+/// The measured slope of a fit: the covariance of time and load, divided by the variance of the load.
+struct Tilt {
+    measured: f64,
+    noise: f64,
+    /// The variance of the load.
+    spread: f64,
+    has_queue: bool,
+}
+
+impl Tilt {
+    /// `means` are the `regression_means` of the samples, and `noise` is that of their mean time.
+    fn of(samples: &[&LatencySample], means: [f64; 5], noise: f64, ranks_rise: bool) -> Tilt {
+        let [mean, load, _, load_squared, product] = means;
+        let spread = (load_squared - load * load).max(f32::EPSILON.into());
+        let measured = (product - mean * load) / spread;
+
+        // A few slow requests at unusual loads tilt the line. A queue must therefore stand out from
+        // their noise, and show in the ranks too. Only then does the slope have the ordinary noise.
+        let term = |it: &&LatencySample| ((it.ms - mean) * (it.load - load)).powi(2);
+        let count = samples.len() as f64;
+        let of_outliers = samples.iter().map(term).sum::<f64>() / (count * spread).powi(2);
+        let has_queue = ranks_rise && measured > PROVEN_ERRORS * of_outliers.sqrt();
+        let noise = (noise / spread).max(if has_queue { 0.0 } else { of_outliers });
+
+        Tilt { measured, noise, spread, has_queue }
+    }
+
+    /// The slope, which stays at `assumed` as far as so many standard errors explain the difference.
+    fn slope_from(&self, assumed: f64, standard_errors: f64) -> f64 {
+        discount_noise(assumed, self.measured, standard_errors * standard_errors * self.noise)
     }
 }
 

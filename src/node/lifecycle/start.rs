@@ -151,6 +151,7 @@ fn peer_state(
     let (routes, relays) = (serving.published.clone(), clients.relays.clone());
     let signer = clients.peers.signer.clone();
     let page = FleetPage::new(options, view.clone(), routes, relays, signer, process, clock);
+
     peer_server::PeerState {
         release: options.release,
         node: options.id.clone(),
