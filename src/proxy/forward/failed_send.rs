@@ -150,9 +150,9 @@ impl FailedSend {
 
         // The request body is recovered where possible, so that the plan can send it again.
         let delivery = if let Some(unsent) = lease.take_unsent() {
-            body.put_back(unsent);
-            RequestDelivery::Unsent
-        } else if lease.is_unsent() {
+            if let Some(unsent) = unsent.body {
+                body.put_back(unsent);
+            }
             RequestDelivery::Unsent
         } else if is_refused {
             body.take_back(lease, broken.is_above_goaway());

@@ -14,7 +14,6 @@ use tradewind_balancer::plan::{
 };
 
 use crate::compare::TestQuestion;
-use crate::exchange::worker::Worker;
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::connect::Connector;
 use crate::forward::connect::large_head::{self, LargeHead};
@@ -253,7 +252,9 @@ impl Sender<'_> {
         self.attempt.discount_connecting(exchange);
         let usage = reservation.as_ref().map_or(Usage::Shared, |it| it.usage);
         let mut begun = Instant::now();
-        let mut lease = match self.kept_connection(connection, usage, plan, begun) {
+        let is_repeatable = self.body.is_repeatable(plan.retries());
+        let connector = Connector::new(self.context());
+        let mut lease = match connector.kept_connection(connection, usage, is_repeatable, begun) {
             Some(kept) => kept,
             None => {
                 let opened = Box::pin(self.open_connection(connection, usage, plan)).await?;
@@ -288,9 +289,10 @@ impl Sender<'_> {
             }
         };
 
-        let is_repeatable = self.body.is_repeatable(plan.retries());
+        // The wait for the outbox is not the target's latency.
         if !lease.is_http2() && outbox::join() {
-            begun = wait_for_outbox(&mut lease, is_repeatable, worker, begun).await;
+            let queued = std::mem::replace(&mut begun, lease.wait_for_outbox(is_repeatable).await);
+            worker.lag.note(queued, begun);
         }
         let sent = worker.clock.at(begun.into_std());
         self.attempt.sent(sent);
@@ -328,18 +330,6 @@ impl Sender<'_> {
             Some(Err(broken)) => Err(self.broken_exchange(&broken, &mut lease, connection, plan)),
             None => Err(self.time_out(&mut lease, plan)),
         }
-    }
-
-    #[inline]
-    fn kept_connection(
-        &self,
-        connection: ConnectionReuse,
-        usage: Usage,
-        plan: &Plan<'_>,
-        now: Instant,
-    ) -> Option<Lease> {
-        let is_repeatable = self.body.is_repeatable(plan.retries());
-        Connector::new(self.context()).kept_connection(connection, usage, is_repeatable, now)
     }
 
     /// Opens a connection to the next hop, unless another thread has an idle one. If the rule has the
@@ -498,17 +488,4 @@ impl Sender<'_> {
     fn fail(&mut self, failed: FailedSend) -> SendFailure {
         self.last_error.record(failed, &self.body)
     }
-}
-
-/// Returns when the request is sent. Its clock restarts then, because the wait is not the target's
-/// latency.
-async fn wait_for_outbox(
-    lease: &mut Lease,
-    is_repeatable: bool,
-    worker: &Worker,
-    queued: Instant,
-) -> Instant {
-    let sent = lease.wait_for_outbox(is_repeatable).await.unwrap_or_else(Instant::now);
-    worker.lag.note(queued, sent);
-    sent
 }

@@ -7,12 +7,13 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::ops::Deref;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tradewind_model::lock::Locked;
 
 use super::{IS_COLLECTING, MAX_MESSAGE_BYTES};
 
@@ -48,16 +49,12 @@ struct Writer {
 impl SharedWriter {
     /// Sends the queued bytes without blocking, and leaves the rest to the socket's owner.
     pub(super) fn send(&self) {
-        let mut writer = self.lock();
+        let mut writer = self.0.locked();
         if let Some(owner) = writer.owner.take()
             && !writer.try_send()
         {
             owner.wake();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -98,7 +95,7 @@ impl Socket {
             return Poll::Ready(Ok(()));
         }
 
-        let writer = &mut *self.writer.lock();
+        let writer = &mut *self.writer.0.locked();
         writer.owner = None;
         if let Some(error) = writer.error.take() {
             return Poll::Ready(Err(error));
@@ -115,7 +112,7 @@ impl Socket {
     /// Copies the slices for the outbox, and returns their length. Returns `None` if they are too
     /// long, if no batch is due, or if the kernel has refused earlier bytes.
     fn queue(&mut self, cx: &Context<'_>, slices: &[IoSlice<'_>]) -> Option<usize> {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer.0.locked();
         let length: usize = slices.iter().map(|slice| slice.len()).sum();
         if self.is_blocked || length == 0 || writer.unsent.len() + length > MAX_QUEUED_BYTES {
             return None;
@@ -185,8 +182,8 @@ impl AsyncWrite for Socket {
         // Write a single slice with `send`, which is cheaper than `writev`. This is common, because
         // a small response is one TLS record.
         let written = match slices {
-            [only] => self.writer.lock().half()?.poll_write(cx, only),
-            _ => self.writer.lock().half()?.poll_write_vectored(cx, slices),
+            [only] => self.writer.0.locked().half()?.poll_write(cx, only),
+            _ => self.writer.0.locked().half()?.poll_write_vectored(cx, slices),
         };
         self.is_blocked = written.is_pending();
         written
@@ -198,7 +195,7 @@ impl AsyncWrite for Socket {
 
     #[inline]
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.has_queued && IS_COLLECTING.get() && self.writer.lock().owner.is_some() {
+        if self.has_queued && IS_COLLECTING.get() && self.writer.0.locked().owner.is_some() {
             return Poll::Ready(Ok(()));
         }
         self.poll_unsent(cx)
@@ -206,13 +203,13 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_unsent(cx))?;
-        self.writer.lock().half()?.poll_shutdown(cx)
+        self.writer.0.locked().half()?.poll_shutdown(cx)
     }
 }
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        let mut writer = self.writer.lock();
+        let mut writer = self.writer.0.locked();
         if writer.owner.take().is_some() {
             writer.try_send();
         }

@@ -53,6 +53,12 @@ impl Carrier {
     }
 }
 
+/// A request that has not left the node.
+pub(crate) struct Unsent {
+    /// An HTTP/1.1 connection keeps no empty body.
+    pub(crate) body: Option<RequestBody>,
+}
+
 impl Lease {
     pub(crate) fn is_http2(&self) -> bool {
         matches!(self.carrier, Carrier::Http2(_))
@@ -86,16 +92,18 @@ impl Lease {
         self.poll_head_with_hints(cx, &drop)
     }
 
-    /// Waits for the thread's batch of writes. Returns when the batch began if it has sent the
-    /// request, which is otherwise still unsent. A queued request counts as sent, even if the kernel
-    /// refuses it later.
-    pub(crate) async fn wait_for_outbox(
-        &mut self,
-        may_queue: bool,
-    ) -> Option<tokio::time::Instant> {
-        let Carrier::Http1(connection) = &mut self.carrier else { return None };
-        let is_queued = may_queue && poll_fn(|cx| Poll::Ready(connection.queue_request(cx))).await;
-        is_queued.then_some(outbox::wait().await)
+    /// Waits for the thread's batch of writes, and returns when the request is sent: with the batch
+    /// if it `may_queue`, or else now. A queued request counts as sent, even if the kernel refuses it
+    /// later.
+    pub(crate) async fn wait_for_outbox(&mut self, may_queue: bool) -> tokio::time::Instant {
+        let is_queued = match &mut self.carrier {
+            Carrier::Http1(connection) if may_queue => {
+                poll_fn(|cx| Poll::Ready(connection.queue_request(cx))).await
+            }
+            _ => false,
+        };
+        let batch_began = outbox::wait().await;
+        if is_queued { batch_began } else { tokio::time::Instant::now() }
     }
 
     /// Like `poll_head`, but `on_hints` receives the fields of each 103 (Early Hints).
@@ -111,19 +119,17 @@ impl Lease {
         }
     }
 
-    /// Returns the request's body if nothing of the request was sent.
-    pub(crate) fn take_unsent(&mut self) -> Option<RequestBody> {
+    /// Returns the request if nothing of it was sent.
+    pub(crate) fn take_unsent(&mut self) -> Option<Unsent> {
         match &mut self.carrier {
-            Carrier::Http1(connection) => connection.take_unsent(),
-            Carrier::Http2(exchange) => exchange.take_unsent(),
+            Carrier::Http1(connection) if connection.progress() == 0 => {
+                Some(Unsent { body: connection.take_unsent() })
+            }
+            Carrier::Http2(exchange) => {
+                exchange.take_unsent().map(|body| Unsent { body: Some(body) })
+            }
             _ => None,
         }
-    }
-
-    /// Whether no byte of an HTTP/1.1 request was sent. Unlike `take_unsent`, this includes requests
-    /// without a body.
-    pub(crate) fn is_unsent(&self) -> bool {
-        matches!(&self.carrier, Carrier::Http1(connection) if connection.progress() == 0)
     }
 
     /// Whether the target has just closed this reused HTTP/1.1 connection.
