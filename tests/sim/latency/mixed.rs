@@ -364,8 +364,9 @@ fn slowed_local_target_keeps_traffic_while_still_fastest() {
 #[ignore = "slow"]
 fn slow_start_completes_despite_long_running_requests() {
     let (_, evenly_spread) = &long_calls()[1];
-    for seed in [0, 9].into_iter().take(sized(1, 2)) {
-        let (share, _) = staying(evenly_spread, 200.0, (120.0, 60.0), seed);
-        assert!(share > 0.5, "seed {seed} keeps {share}; a slow start without end keeps 0.06");
-    }
+    let shares = (0..sized(1, 20)).map(|seed| staying(evenly_spread, 200.0, (120.0, 60.0), seed).0);
+
+    let shares = Vec::from_iter(shares);
+    let mean = shares.iter().sum::<f64>() / shares.len() as f64;
+    assert!(mean > 0.85, "the region keeps {shares:?}; a slow start without end keeps 0.06");
 }

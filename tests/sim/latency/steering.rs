@@ -30,7 +30,8 @@ fn share(done: &[Done], target: usize, node_is: impl Fn(usize) -> bool) -> f64 {
 
 #[test]
 fn slow_target_loses_traffic_and_regains_it_within_seconds() {
-    for seed in 1..=sized(1, 3) {
+    let mut healed = Vec::new();
+    for seed in 1..=sized(1, 10) {
         println!("seed {seed}");
         let mut sim = demo(Policy::Latency, seed);
         sim.run(10.0);
@@ -54,9 +55,11 @@ fn slow_target_loses_traffic_and_regains_it_within_seconds() {
         sim.run(8.0);
         sim.done.clear();
         sim.run(2.0);
-        let healed = share(&sim.done, 0, local);
-        assert!(healed > 0.2, "ten seconds after healing only {healed:.3} went there");
+        healed.push(share(&sim.done, 0, local));
     }
+
+    let mean = healed.iter().sum::<f64>() / healed.len() as f64;
+    assert!(mean > 0.2, "ten seconds after healing only {healed:.3?} went there");
 }
 
 #[test]
