@@ -254,14 +254,13 @@ impl Sender<'_> {
         let mut begun = Instant::now();
         let is_repeatable = self.body.is_repeatable(plan.retries());
         let connector = Connector::new(self.context());
-        let mut lease = match connector.kept_connection(connection, usage, is_repeatable, begun) {
-            Some(kept) => kept,
-            None => {
-                let opened = Box::pin(self.open_connection(connection, usage, plan)).await?;
-                begun = Instant::now();
-                opened
-            }
-        };
+        let mut lease;
+        if let Some(kept) = connector.kept_connection(connection, usage, is_repeatable, begun) {
+            lease = kept;
+        } else {
+            lease = Box::pin(self.open_connection(connection, usage, plan)).await?;
+            begun = Instant::now();
+        }
         Connector::new(self.context()).begin_using(&mut lease, reservation);
 
         if self.context().passes_bytes() {
@@ -270,10 +269,8 @@ impl Sender<'_> {
 
         // Take the body, and read ahead where that helps over HTTP/2.
         let mut body = self.body.take(progress);
-        if lease.is_http2()
-            && let Some(unread) =
-                body.take_if(|it| read_ahead::is_useful(it, exchange.parts.version))
-        {
+        let (is_http2, version) = (lease.is_http2(), exchange.parts.version);
+        if let Some(unread) = body.take_if(|it| is_http2 && read_ahead::is_useful(it, version)) {
             body = Box::pin(read_ahead::read(unread)).await;
         }
         let Some(body) = body else {
@@ -290,7 +287,7 @@ impl Sender<'_> {
         };
 
         // The wait for the outbox is not the target's latency.
-        if !lease.is_http2() && outbox::join() {
+        if !is_http2 && outbox::join() {
             let queued = std::mem::replace(&mut begun, lease.wait_for_outbox(is_repeatable).await);
             worker.lag.note(queued, begun);
         }
