@@ -12,7 +12,7 @@ use tradewind_model::reports::fault_locations::{
 };
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED, OtherAttempts, Outcomes, RuleOutcomes, Symptom, TargetError,
+    DelegatedTraffic, MAX_LISTED, OtherAttempts, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::RuleCounts;
@@ -70,7 +70,9 @@ message!(
 message!(
     (RuleId, RuleOutcomes) as proto::RuleOutcomes {
         0: rule,
-        1: RuleOutcomes { outcomes: counts, ended: _, rejected_with, rejected_at, events: _ },
+        1: RuleOutcomes {
+            outcomes: counts, ended: _, rejected_with, rejected_at, events: _, delegated,
+        },
     },
     written = |(_, rule), message| {
         message.ended = (rule.ended != rule.outcomes.requests).then_some(rule.ended);
@@ -85,6 +87,7 @@ message!(
         Ok(())
     }
 );
+message!(DelegatedTraffic { outcomes: counts, latencies });
 message!((String, String) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((String, TargetError) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((RuleId, String) as proto::RuleAuthFailure { 0: rule, 1: reason });
@@ -123,6 +126,9 @@ message!(TlsHost { name = AsIs, rule, has_certificate, handshakes, failed });
 parsed!(as_str: TargetError, ConnectionFault);
 
 fields! {
+    Box<DelegatedTraffic> as proto::DelegatedTraffic:
+        |it| (**it).to_wire(),
+        |wire, name| DelegatedTraffic::from_wire(wire, name).map(Box::new);
     Outcomes as Vec<u64>:
         |it| without_last_zeros(it.counts().collect()),
         |wire, name| Ok(Outcomes::from_counts(&Vec::from_wire(wire, name)?));

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tradewind_control::messages::fleet::document::problems::ProblemEntry;
+use tradewind_control::messages::rules::public_rules::add_public_rules;
 use tradewind_control::messages::rules::readiness::required_rule;
 use tradewind_control::messages::token_proto::token_records;
 use tradewind_identity::token_record::TokenState;
@@ -84,7 +85,7 @@ pub(crate) fn listed(
     found: &[Finding],
     rule: Option<&RuleId>,
 ) -> Vec<ProblemEntry> {
-    let lines = lines(found.iter().filter(|it| rule.is_none_or(|id| it.rules().contains(id))));
+    let lines = lines(found.iter().filter(|it| rule.is_none_or(|id| it.concerns(id))));
     let described =
         shared.on_call.annotated(&lines, |it| describe(it, shared.clock), shared.clock.wall().0);
     let mut rows: Vec<_> = lines.iter().map(|line| &line.shown).zip(described).collect();
@@ -228,6 +229,7 @@ fn assess_all(
     let maintenance =
         &shared.records.hosts_in_maintenance().into_iter().map(|(host, _)| host).collect();
     assess(found, &UrgencyContext { traffic, rules, maintenance, now });
+    add_public_rules(found, |ids| shared.fleet.chosen_rules(ids, &view.ledger, &Pools::default()));
 }
 
 /// The region and the links of a node that is connected.

@@ -35,6 +35,8 @@ words! {
         Network = "network",
         /// The requested host.
         Host = "host",
+        /// A value for which the rule's `dispatch` or `replay` filter lists no internal rule.
+        Unlisted = "unlisted",
         /// Whether a single client sent nearly all of the requests. The value is a `Senders`.
         Client = "client",
         /// A path that used to work, and now has the symptom for all of its callers. For
@@ -87,8 +89,10 @@ pub struct RequestSample {
     pub target: Option<String>,
     /// The address that was used, if the target has several.
     pub replica: Option<IpAddr>,
-    /// The filter that refused the request, if any.
+    /// The filter that refused the request or could not delegate it, if any.
     pub filter: Option<&'static str>,
+    /// The cell or region for which that filter lists no rule.
+    pub unlisted: Option<String>,
     /// The response status.
     pub status: u16,
     /// What went wrong, or `None` for a good request.
@@ -129,6 +133,7 @@ impl RequestSample {
             target: None,
             replica: None,
             filter: None,
+            unlisted: None,
             status: 0,
             symptom: None,
             latency: None,

@@ -96,6 +96,18 @@ pub struct RuleOutcomes {
     pub rejected_at: Vec<(u32, u64)>,
     /// The rule's event counters.
     pub events: RuleCounts,
+    /// The requests that internal rules have served for this rule. They count as good in `outcomes`,
+    /// so that a dead cell is one problem, with the name of the cell.
+    pub delegated: Option<Box<DelegatedTraffic>>,
+}
+
+/// The finished requests that a rule has dispatched or replayed to internal rules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DelegatedTraffic {
+    /// What the clients experienced.
+    pub outcomes: Outcomes,
+    /// The times until the response head.
+    pub latencies: Latencies,
 }
 
 /// The attempts at one target that are not reported under any listed rule.
@@ -220,7 +232,8 @@ impl RuleOutcomes {
     pub fn add_earlier(&mut self, earlier: &RuleOutcomes) {
         // Every field is named, so that a new one cannot be forgotten. `rejected_at` covers only
         // the last interval, like the attempts that it is compared with.
-        let RuleOutcomes { outcomes, ended, rejected_with, rejected_at: _, events } = earlier;
+        let RuleOutcomes { outcomes, ended, rejected_with, rejected_at: _, events, delegated } =
+            earlier;
 
         self.outcomes.add(outcomes);
         self.ended += ended;
@@ -228,6 +241,26 @@ impl RuleOutcomes {
         if self.rejected_with == 0 {
             self.rejected_with = *rejected_with;
         }
+        if let Some(delegated) = delegated {
+            self.delegated.get_or_insert_default().add(delegated);
+        }
+    }
+
+    /// The outcomes that the rule's clients have seen, whichever rule has served them.
+    pub fn of_clients(&self) -> Outcomes {
+        let mut all = self.outcomes;
+        if let Some(delegated) = &self.delegated {
+            all.add(&Outcomes { requests: 0, ..delegated.outcomes });
+        }
+        all
+    }
+}
+
+impl DelegatedTraffic {
+    /// Adds the counts of `more`.
+    pub fn add(&mut self, more: &DelegatedTraffic) {
+        self.outcomes.add(&more.outcomes);
+        self.latencies += &more.latencies;
     }
 }
 

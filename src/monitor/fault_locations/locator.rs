@@ -179,9 +179,10 @@ impl Locator {
         location.values.remove(&Dimension::Victims);
         location.victims = self.victims(symptom, second);
 
-        // Blame a node or region only if no path or host stands out. A failing path or host may be
-        // requested at only one node.
+        // Blame a node or region only if nothing about the requests stands out. A failing path, host
+        // or cell may be requested at only one node.
         if location.path_or_host().is_none()
+            && location.value(Dimension::Unlisted).is_none()
             && let Some((dimension, name, part)) = self.splits.get(&symptom).and_then(Split::origin)
         {
             location.values.insert(dimension, name);
@@ -236,8 +237,10 @@ impl Locator {
     }
 
     fn has_failing_path(&self, second: u64) -> bool {
-        self.reported(Symptom::Failed, second)
-            .any(|it| matches!(it.dimension, Dimension::Path | Dimension::Host) && it.is_mostly_bad)
+        self.reported(Symptom::Failed, second).any(|it| {
+            matches!(it.dimension, Dimension::Path | Dimension::Host | Dimension::Unlisted)
+                && it.is_mostly_bad
+        })
     }
 
     fn reported(&self, symptom: Symptom, second: u64) -> impl Iterator<Item = &FaultLocation> {

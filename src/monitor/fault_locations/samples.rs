@@ -180,6 +180,7 @@ impl SymptomWindow<'_> {
         let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
         let mut locations: Vec<FaultLocation> =
             dimensions.into_iter().filter_map(|it| self.outlier(it)).collect();
+        locations.extend(self.unlisted());
         if locations.is_empty() && !is_frequent {
             return locations;
         }
@@ -216,6 +217,21 @@ impl SymptomWindow<'_> {
         }
 
         locations
+    }
+
+    /// A name without an internal rule, if such names explain most bad requests. It is the first in
+    /// alphabetical order, so that nodes agree on it.
+    fn unlisted(&self) -> Option<FaultLocation> {
+        let bad = self.samples.iter().filter(|it| self.is_bad(it));
+        let names = Vec::from_iter(bad.filter_map(|it| it.unlisted.as_ref()));
+        let first = names.iter().min()?;
+
+        (names.len() as f64 >= self.bad as f64 * COMMON_PART).then(|| FaultLocation {
+            symptom: self.symptom,
+            dimension: Dimension::Unlisted,
+            value: (*first).clone(),
+            is_mostly_bad: true,
+        })
     }
 
     fn is_bad(&self, sample: &RequestSample) -> bool {
@@ -298,6 +314,7 @@ fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
         Dimension::Host => vec![host.clone()],
         Dimension::Node
         | Dimension::Region
+        | Dimension::Unlisted
         | Dimension::Client
         | Dimension::BrokenPath
         | Dimension::Victims => Vec::new(),

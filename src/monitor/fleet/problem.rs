@@ -90,6 +90,8 @@ pub struct Finding {
     pub part_of: Option<String>,
     /// The summary that is shown for this finding and for the others with the same cause.
     pub group: Option<Arc<Finding>>,
+    /// The rules that dispatch or replay requests to the affected rules.
+    pub public_rules: BTreeSet<RuleId>,
     /// Whether the problem leaves a rule without any target.
     pub(crate) is_of_last_target: bool,
     /// Whether `region` has no relay apart from those that have shut down normally.
@@ -133,6 +135,7 @@ impl Finding {
             has_deadline: false,
             part_of: None,
             group: None,
+            public_rules: BTreeSet::new(),
             is_of_last_target: false,
             is_of_stopped_relays: false,
             is_of_region: false,
@@ -211,6 +214,11 @@ impl Finding {
     /// Returns all affected rules.
     pub fn rules(&self) -> BTreeSet<&RuleId> {
         self.rules.iter().chain(&self.rule).collect()
+    }
+
+    /// Whether the problem affects the rule, or requests that the rule hands to an internal rule.
+    pub fn concerns(&self, id: &RuleId) -> bool {
+        self.rules().contains(id) || self.public_rules.contains(id)
     }
 
     /// Returns all affected nodes.

@@ -9,6 +9,7 @@ words! {
     pub enum ProblemKind {
         // Requests
         RuleFails = "rule_fails",
+        UnlistedCell = "unlisted_cell",
         RuleHangs = "rule_hangs",
         RuleSlow = "rule_slow",
         RejectionsRose = "rejections_rose",
@@ -176,6 +177,7 @@ impl ProblemKind {
 
         let (topic, titles) = match self {
             RuleFails => (Requests, ["fails for", "fail for"]),
+            UnlistedCell => (Requests, ["lists no internal rule for", "list no internal rule for"]),
             RuleHangs => (Requests, ["hangs for", "hang for"]),
             RuleSlow => (Requests, ["is slow for", "are slow for"]),
             RejectionsRose => (Requests, ["rejects", "reject"]),

@@ -1,8 +1,12 @@
 //! Which problems of rules and targets are seen, when, and for how long.
 
 use tradewind_model::protocol::follow::Hello;
-use tradewind_model::reports::fault_locations::{ReplicaFault, ReplicaSet};
-use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, TargetError};
+use tradewind_model::reports::fault_locations::{
+    Dimension, FaultLocation, ReplicaFault, ReplicaSet,
+};
+use tradewind_model::reports::outcome_counts::{
+    DelegatedTraffic, Outcomes, RuleOutcomes, TargetError,
+};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
@@ -563,6 +567,56 @@ fn overflow_to_standby_is_only_noted_after_ten_minutes() {
     let without_overflow = send_to_standby(610..680, 0);
     assert!(without_overflow.contains("sent to standby"));
     assert!(!without_overflow.contains("overflowing"));
+}
+
+#[test]
+fn public_rule_shows_the_failures_of_its_cell_without_a_problem_of_its_own() {
+    let (rules, mut traffic, id) =
+        (shop(&[1]), FleetTraffic::default(), RuleId::parse("shop").unwrap());
+    let mut delegated =
+        DelegatedTraffic { outcomes: Outcomes::from_counts(&[10, 5]), ..Default::default() };
+    delegated.latencies.add(Latencies::bucket(Duration::from_millis(30)), 5);
+    let outcomes = Outcomes::from_counts(&[10]);
+    let mut summary = second(0, 0, TargetCondition::Used);
+    let delegated = Some(Box::new(delegated));
+    summary.rule_mut(&id).outcomes =
+        Some(RuleOutcomes { outcomes, ended: 10, delegated, ..RuleOutcomes::default() });
+    summary.details = Some(NodeDetails::default());
+
+    (0..30)
+        .for_each(|now| traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, at(now)));
+
+    let (requests, latencies) =
+        Overview::of_rules(&traffic, &rules, at(30)).rules[&id].of_clients();
+    assert_eq!((requests, latencies.count()), (Requests { answered: 100, failed: 50 }, 50));
+    assert_eq!(texts(&traffic, &rules, 30), [""; 0]);
+}
+
+#[test]
+fn unlisted_cell_is_named_instead_of_the_node_that_gets_its_clients() {
+    let (rules, mut traffic, id) =
+        (shop(&[1]), FleetTraffic::default(), RuleId::parse("shop").unwrap());
+    let location = |dimension, value: &str| FaultLocation {
+        symptom: Symptom::Failed,
+        dimension,
+        value: value.to_owned(),
+        is_mostly_bad: true,
+    };
+
+    for (now, (node, failed)) in (0..30).flat_map(|now| [(now, ("fra1", 5)), (now, ("iad1", 0))]) {
+        let mut summary = second(0, 0, TargetCondition::Used);
+        let rule = summary.rule_mut(&id);
+        let outcomes = Outcomes::from_counts(&[10, failed]);
+        rule.outcomes = Some(RuleOutcomes { outcomes, ended: 10, ..RuleOutcomes::default() });
+        rule.fault_locations = (failed > 0).then(|| {
+            vec![location(Dimension::Status, "503"), location(Dimension::Unlisted, "eu2")]
+        });
+        summary.details = Some(NodeDetails::default());
+        traffic.add_summary(&NodeId::parse(node).unwrap(), "", &summary, at(now));
+    }
+
+    let [text] = &texts(&traffic, &rules, 30)[..] else { panic!("expected one problem") };
+    assert!(text.ends_with("requests fail with 503; dispatch.rules does not list eu2"), "{text}");
 }
 
 /// Adds these seconds of ten requests to the only target, which take this long.

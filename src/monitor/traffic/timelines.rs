@@ -115,7 +115,11 @@ impl Timeline {
         }
 
         if let Some(rule) = &report.outcomes {
-            self.open.get_or_insert_default().add_outcomes(&rule.outcomes);
+            let counts = self.open.get_or_insert_default();
+            counts.add_outcomes(&rule.of_clients());
+            if let Some(delegated) = &rule.delegated {
+                counts.add_latencies(&delegated.latencies);
+            }
         }
     }
 

@@ -269,8 +269,9 @@ impl Summarizer {
             }
 
             // Skip a rule that has neither traffic nor targets to report.
-            let delegated = counters.used_delegated().map_or(0, |it| it.take_count());
-            let ended = counters.take_ended() + delegated;
+            let delegated = counters.used_delegated().and_then(|it| it.take());
+            let delegated_requests = delegated.as_ref().map_or(0, |it| it.outcomes.requests);
+            let ended = counters.take_ended() + delegated_requests;
             let mut new = counters.take_outcomes();
             let is_busy = new != Outcomes::default() || ended > 0;
             let targets = reader.read(route, is_busy);
@@ -280,9 +281,7 @@ impl Summarizer {
 
             // Add the rule to the totals, and queue its own stats.
             details.total.add(&new);
-            // Requests that an internal rule has served count as good here, and their symptoms are
-            // reported under that rule.
-            new.requests += delegated;
+            new.requests += delegated_requests;
             counted.busy.push((new.answered(), route));
             for (_, target) in &targets {
                 counted.latencies += &target.latencies;
@@ -290,7 +289,7 @@ impl Summarizer {
 
             let failed_with =
                 if new[Symptom::Failed] > 0 { counters.take_failed_with() } else { 0 };
-            let outcomes = rule_outcomes(route, new, ended);
+            let outcomes = RuleOutcomes { delegated, ..rule_outcomes(route, new, ended) };
             self.turns.add(
                 &route.id,
                 RuleUpdate { outcomes, version: route.payload.version, failed_with, targets },

@@ -10,6 +10,7 @@ mod limits;
 mod route_cell;
 
 use std::any::Any;
+use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -90,13 +91,16 @@ pub(crate) struct RequestRecorder {
     /// The rule or site that refused the request.
     refused_by: Cell<Option<RuleId>>,
     /// Why a dispatch or a replay has failed, or which share is used up.
-    error_detail: Cell<Option<&'static str>>,
+    error_detail: OnceCell<Cow<'static, str>>,
     role: Cell<RecorderRole>,
     /// The received and the sent bytes that have already been added to the metrics.
     counted_bytes: Cell<(u64, u64)>,
     /// A value that a phase keeps alive until the request ends.
     pub(crate) kept: Cell<Option<Rc<dyn Any>>>,
 }
+
+/// How much of an unlisted name the log and problems show.
+const MAX_UNLISTED_BYTES: usize = 100;
 
 /// A claim for each `NodeBudget`.
 type Claims = [Option<Rc<Claim>>; NodeBudget::COUNT];
@@ -162,7 +166,7 @@ impl RequestRecorder {
             is_judged: Cell::new(false),
             is_omitted: Cell::new(false),
             refused_by: Cell::new(None),
-            error_detail: Cell::new(None),
+            error_detail: OnceCell::new(),
             role: Cell::new(RecorderRole::Whole),
             counted_bytes: Cell::new((0, 0)),
         })
@@ -284,9 +288,32 @@ impl RequestRecorder {
     pub(super) fn delegate(&self, route: Arc<ActiveRoute>) {
         self.leave_limit();
         self.claims.take();
-        self.sample.take();
-        self.record.borrow_mut().is_delegated = route.payload.policy.entry.is_some();
+        let is_delegated = route.payload.policy.entry.is_some();
+        let was_delegated =
+            std::mem::replace(&mut self.record.borrow_mut().is_delegated, is_delegated);
+
+        // The matched rule has done its part. Without its good samples, its few failures would seem
+        // to hit all of its clients.
+        if let Some(sample) = self.sample.take()
+            && is_delegated
+            && !was_delegated
+        {
+            route.matched().payload.stats.counters.symptoms().add_sample(*sample);
+        }
         self.start_over(route);
+    }
+
+    /// Records that the `dispatch` or `replay` filter has no rule for the cell or region `name`.
+    #[cold]
+    pub(crate) fn unlisted(&self, filter: &'static str, name: &str) {
+        let name = &name[..name.floor_char_boundary(MAX_UNLISTED_BYTES)];
+        self.error_detail.get_or_init(|| format!("{filter}.rules does not list {name}").into());
+
+        if let Some(mut sample) = self.sample.take() {
+            sample.filter = Some(filter);
+            sample.unlisted = Some(name.to_owned());
+            self.sample.set(Some(sample));
+        }
     }
 
     /// Records a replay, and forgets the response that has asked for it.
@@ -477,7 +504,7 @@ impl RequestRecorder {
         self.ends(RecordedOutcome::Failed);
         self.record.borrow_mut().error = Some(failure.cause());
         if matches!(failure, RequestFailure::NotDelegated(..) | RequestFailure::ShareUsed(_)) {
-            self.error_detail.set(Some(failure.detail()));
+            self.error_detail.get_or_init(|| failure.detail().into());
         }
     }
 

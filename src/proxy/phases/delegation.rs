@@ -23,6 +23,12 @@ pub(super) const NO_INTERNAL_RULE: RequestFailure = RequestFailure::NotDelegated
     "the internal rule for this request is not available",
 );
 
+/// The failure of a request whose identity names a cell that the rule does not list.
+const UNLISTED_CELL: RequestFailure = RequestFailure::NotDelegated(
+    DelegationFault::Unavailable,
+    "no rule is listed for the client's cell",
+);
+
 /// Delegates the request to its cell, or removes the headers that only a replay may set.
 #[inline]
 pub(crate) fn prepare(exchange: &mut Exchange) -> Result<(), RequestFailure> {
@@ -45,7 +51,13 @@ fn apply(exchange: &mut Exchange, settings: &Delegation) -> Result<(), RequestFa
     };
 
     let entry = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
-    let Some(cell) = cell_of(entry, settings, key, &exchange.received())? else { return Ok(()) };
+    let cell = cell_of(entry, settings, key, &exchange.received());
+    if cell == Err(UNLISTED_CELL) {
+        let name = exchange.received().items(key.header().as_str()).into_key();
+        exchange.recorder.unlisted("dispatch", &name.unwrap_or_default());
+    }
+
+    let Some(cell) = cell? else { return Ok(()) };
     let route = internal_route(exchange, entry, cell)?;
     entry.payload.stats.counters.count(RuleCounter::Dispatches);
     exchange.delegate(route);
@@ -66,10 +78,10 @@ pub(super) fn cell_of<'s>(
     let has_targets = !entry.payload.upstreams.is_empty() || entry.rule.pools.is_some();
 
     match key.value(request) {
-        Ok(Some(value)) => settings.rule_for(&value).map(Some).ok_or(
-            DelegationFault::Unavailable
-                .because("no rule is listed for the request's dispatch value"),
-        ),
+        Ok(Some(value)) if let Some(cell) = settings.rule_for(&value) => Ok(Some(cell)),
+        Ok(Some(_)) if is_authenticated => Err(UNLISTED_CELL),
+        // Any client can make up a value, so this is a refusal and not a failure.
+        Ok(Some(_)) => Err(DelegationFault::NotFound.because("the header names an unknown cell")),
         Ok(None) if has_targets => Ok(None),
         Ok(None) if is_authenticated => {
             Err(DelegationFault::Forbidden.because("the client's identity does not name a cell"))

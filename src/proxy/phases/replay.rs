@@ -113,6 +113,7 @@ fn destination(
 
     let ids = Vec::from_iter(names.iter().filter_map(|name| settings.rule_for(name.as_bytes())));
     if ids.is_empty() {
+        exchange.recorder.unlisted("replay", names[0]);
         return Err(
             DelegationFault::Invalid.because("the replay header has no name that the rule lists")
         );

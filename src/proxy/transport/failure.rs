@@ -96,7 +96,7 @@ pub enum RequestFailure {
 pub enum DelegationFault {
     /// The client's identity does not name one cell.
     Forbidden,
-    /// The client's header names no cell, and the rule has no targets.
+    /// The client's header names an unlisted cell, or none although the rule has no targets.
     NotFound,
     /// The rule or the target that should get the request does not exist, or the body is lost.
     Unavailable,

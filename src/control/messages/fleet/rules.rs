@@ -13,8 +13,8 @@ use tradewind_model::rule::{
     TargetAddress, sets,
 };
 use tradewind_monitor::fleet::node_state::Severity;
-use tradewind_monitor::fleet::problem::Finding;
 use tradewind_monitor::traffic::overview::Overview;
+use tradewind_monitor::traffic::rule_row::RuleSums;
 use tradewind_monitor::traffic::stats::UnansweredRequests;
 use tradewind_rules::filters;
 use tradewind_rules::filters::delegation::Delegation;
@@ -51,13 +51,13 @@ pub(super) fn rules(
         .problems
         .iter()
         .filter(|it| it.severity != Severity::Notice)
-        .flat_map(Finding::rules)
+        .flat_map(|it| it.rules().into_iter().chain(&it.public_rules))
         .collect();
     let mut rows: Vec<(&RuleId, &(Version, std::sync::Arc<Rule>))> = facts.rules.iter().collect();
     rows.sort_by_key(|(id, _)| {
         let answered = sums.get(id).map_or(0, |sums| sums.requests.answered);
         let answered = refusals.sites.get(id).map_or(answered, |site| site.answered);
-        let failed = sums.get(id).map_or(0, |sums| sums.requests.failed);
+        let failed = sums.get(id).map_or(0, |sums| sums.of_clients().0.failed);
         (!failing.contains(id), Reverse((failed, answered)), *id)
     });
 
@@ -70,13 +70,13 @@ pub(super) fn rules(
     let listed = rows.into_iter().map(|(id, (version, rule))| {
         // Compute the rule's stats, including the requests that got no response.
         let left = unanswered.rules.get(id).copied();
-        let own = sums.get(id).or(left.and(Some(&none)));
-        let all = own.map(|own| stats(own.requests, left.unwrap_or(0), &own.latencies, seconds));
+        let own = sums.get(id).or(left.and(Some(&none))).map(RuleSums::of_clients);
+        let all = own.map(|(own, latencies)| stats(own, left.unwrap_or(0), &latencies, seconds));
         let mut stats = all.unwrap_or_default();
         refusals::add_share(&mut stats, refusals.rules.get(id));
-        stats.rejected_share = own.zip(unanswered.rejected.get(id)).map(|(own, rejected)| {
-            rounded_share(*rejected, own.requests.answered + left.unwrap_or(0))
-        });
+        stats.rejected_share = own
+            .zip(unanswered.rejected.get(id))
+            .map(|((own, _), rejected)| rounded_share(*rejected, own.answered + left.unwrap_or(0)));
 
         // For a site, use the stats of the requests that it applied to.
         let site = refusals::site_stats(refusals, id, seconds);
@@ -98,7 +98,7 @@ pub(super) fn rules(
             && !may_apply
             && left.is_none()
             && !connections.contains_key(id)
-            && own.is_none_or(|own| own.requests.answered == 0)
+            && own.is_none_or(|(own, _)| own.answered == 0)
         {
             labels.push(Label::new("no_traffic"));
         }

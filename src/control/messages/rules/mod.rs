@@ -2,6 +2,7 @@
 //! `maintenance` also builds maintenance rules, and `safety` checks rules against each other.
 
 pub mod maintenance;
+pub mod public_rules;
 pub mod readiness;
 pub mod relay_use;
 pub mod safety;

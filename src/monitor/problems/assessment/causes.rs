@@ -79,6 +79,7 @@ fn explains(cause: &Finding, rules: &BTreeSet<&RuleId>, effect: &Finding) -> boo
 /// `whole`.
 pub(super) fn include(whole: &mut Finding, part: &Finding) {
     whole.rules.extend(part.rules().into_iter().cloned());
+    whole.public_rules.extend(part.public_rules.iter().cloned());
     whole.affected += part.affected;
     whole.since = whole.since.or(part.since);
 

@@ -322,7 +322,18 @@ impl<'a> RuleFacts<'a> {
     ) -> Causes<'a> {
         let mut causes = Causes::default();
 
-        // Blame nodes that lack CPU time first, because all targets seem slow to them.
+        // No target was tried for a name that the rule does not list.
+        if let Some(name) = location.value(Dimension::Unlisted) {
+            let filter = location.value(Dimension::Filter).unwrap_or("dispatch");
+            let advice = format!("add the name to {filter}.rules, or correct it at its source");
+            return Causes {
+                clauses: vec![format!("{filter}.rules does not list {name}")],
+                next: Some(NextStep::advise(&advice, format!("tradewind get {id}"))),
+                ..causes
+            };
+        }
+
+        // Blame nodes that lack CPU time next, because all targets seem slow to them.
         if matches!(symptom, Symptom::Slow | Symptom::Abandoned)
             && let Some(starved) = starved_nodes::of_rule(self.traffic, id, location, self.now)
         {
@@ -483,6 +494,7 @@ impl RuleIncident<'_> {
 
     fn kind(&self) -> ProblemKind {
         match self.symptom {
+            _ if self.location.value(Dimension::Unlisted).is_some() => ProblemKind::UnlistedCell,
             Symptom::Failed => ProblemKind::RuleFails,
             Symptom::Rejected | Symptom::Refused => ProblemKind::RejectionsRose,
             Symptom::Redirected | Symptom::Empty => ProblemKind::ResponsesChanged,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::outcome_counts::{DelegatedTraffic, Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::rule_counts::{RuleCounter, RuleCounts};
 use tradewind_model::reports::summary::{BalanceChange, RuleSummary};
@@ -68,6 +68,7 @@ pub(crate) struct RuleSecond {
     pub(super) rejected: u64,
     pub(super) refused: RefusedShare,
     flows: Flows<FlowKey>,
+    delegated: Option<Box<DelegatedTraffic>>,
     /// For each node, the number of requests and the counts of `Symptom::UNSUCCESSFUL`. This takes
     /// a third of the memory of a full `Outcomes`.
     origins: Vec<(NodeId, [u32; 1 + Symptom::UNSUCCESSFUL.len()])>,
@@ -90,6 +91,21 @@ pub struct RuleSums {
     pub failed_with: u16,
     /// The times to the response head.
     pub latencies: Latencies,
+    /// The requests that internal rules have served. In `requests`, they count as good.
+    delegated: Option<Box<DelegatedTraffic>>,
+}
+
+impl RuleSums {
+    /// The requests and latencies that the rule's clients have seen, whichever rule has served them.
+    pub fn of_clients(&self) -> (Requests, Latencies) {
+        let (mut requests, mut latencies) = (self.requests, self.latencies);
+        if let Some(delegated) = &self.delegated {
+            requests.answered = requests.answered.saturating_sub(delegated.outcomes.unanswered());
+            requests.failed = requests.failed.saturating_add(delegated.outcomes[Symptom::Failed]);
+            latencies += &delegated.latencies;
+        }
+        (requests, latencies)
+    }
 }
 
 impl RuleRow {
@@ -186,6 +202,9 @@ impl RuleRow {
             for (_, flow) in second.flows.iter() {
                 flow.add_latencies_to(&mut sums.latencies);
             }
+            if let Some(delegated) = &second.delegated {
+                sums.delegated.get_or_insert_default().add(delegated);
+            }
         }
         all
     }
@@ -227,11 +246,18 @@ impl RuleRow {
             self.events.at(arrival.second).add(&new.events);
         }
 
+        // Only the stats for display include the symptoms of delegated requests.
         let second = self.seconds.at(arrival.second);
+        if let Some(delegated) = &new.delegated {
+            second.delegated.get_or_insert_default().add(delegated);
+            let refused = delegated.outcomes[Symptom::Refused];
+            second.refused.add(RefusedShare { answered: 0, refused });
+            ended.add(&delegated.outcomes);
+        }
         second.unanswered = second.unanswered.saturating_add(ended.unanswered());
         second.rejected = second.rejected.saturating_add(ended[Symptom::Rejected]);
 
-        let mut counts = new.outcomes.counts().map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+        let mut counts = new.of_clients().counts().map(|it| u32::try_from(it).unwrap_or(u32::MAX));
         second.origins.reserve_exact(1);
         second
             .origins

@@ -14,6 +14,7 @@ use tradewind_control::messages::fleet::rules::search_text;
 use tradewind_control::messages::fleet::selection::FleetSelection;
 use tradewind_control::messages::fleet::writer::fleet_document;
 use tradewind_control::messages::purges::response::{DASHBOARD_PURGES, list_json};
+use tradewind_control::messages::rules::public_rules::add_public_rules;
 use tradewind_model::ids::{Epoch, NodeId, Revision, RuleId};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
@@ -85,6 +86,7 @@ impl FleetPage {
                 now,
             },
         );
+        add_public_rules(&mut problems, |ids| active_rules(&routes, ids));
         let mut problems = shown(&problems);
         worst_first(&mut problems);
 
@@ -210,11 +212,7 @@ fn selected_rules(
     });
     let found: Vec<RuleId> = found.map(|route| route.id.clone()).collect();
 
-    let listed = selection.candidates(&found, &traffic.rules(now)).into_iter().filter_map(|id| {
-        let route = routes.route(id)?;
-        Some((route.id.clone(), (route.payload.version?, route.rule_with_targets())))
-    });
-    let rules: Rules = listed.collect();
+    let rules = active_rules(routes, selection.candidates(&found, &traffic.rules(now)));
 
     let mut overview = Overview::of_rules(traffic, &rules, now);
     if selection.is_of_targets() {
@@ -224,6 +222,15 @@ fn selected_rules(
         }
     }
     (overview, rules, found.len())
+}
+
+/// Returns those of the rules that are active, with their current targets.
+fn active_rules<'a>(routes: &Routes, ids: impl IntoIterator<Item = &'a RuleId>) -> Rules {
+    let found = ids.into_iter().filter_map(|id| {
+        let route = routes.route(id)?;
+        Some((route.id.clone(), (route.payload.version?, route.rule_with_targets())))
+    });
+    found.collect()
 }
 
 /// Returns the hosts of maintenance rules. `*` means all hosts.

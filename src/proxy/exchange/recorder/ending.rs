@@ -132,7 +132,7 @@ impl RequestRecorder {
         route.payload.stats.counters.symptoms().add_sample(RequestSample {
             target: upstream.map(|it| String::from(&*it.known.text)),
             replica: upstream.and_then(Upstream::replica),
-            filter: record.refusal.and_then(|refusal| refusal.filter),
+            filter: record.refusal.and_then(|refusal| refusal.filter).or(sample.filter),
             status: record.status,
             symptom: self.symptom(record),
             latency: record.responded.filter(|_| record.received < MIN_UPLOAD_BYTES),
@@ -271,7 +271,7 @@ impl RequestRecorder {
                 texts.add_refused_by(id.as_str().as_bytes());
             }
             if record.is_delegated || record.error.is_some() {
-                texts.add_delegation(internal_rule, self.error_detail.get());
+                texts.add_delegation(internal_rule, self.error_detail.get().map(|it| &**it));
             }
 
             let replica = target.and_then(|target| target.endpoint.ip());

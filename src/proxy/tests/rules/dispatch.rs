@@ -71,8 +71,8 @@ fn value_selects_the_cell_and_nothing_else_reaches_one() {
         origin.next();
     }
     for (fields, expected) in [
-        ("x-cell: EU1\r\n", 503),
-        ("x-cell: eu\r\n", 503),
+        ("x-cell: EU1\r\n", 404),
+        ("x-cell: eu\r\n", 404),
         ("x-cell: eu1\r\nx-cell: eu1\r\n", 400),
         ("x-cell: eu1\r\nx_cell: us1\r\n", 400),
     ] {
@@ -119,6 +119,32 @@ fn identity_selects_the_cell_whatever_the_client_sends() {
     proxy.forwarded("GET /public", "remote-user: bob\r\n");
     assert_eq!(proxy.status("GET /", "remote-user: bob\r\n"), 401);
     assert!(us.is_left_alone());
+}
+
+#[test]
+fn samples_have_the_unlisted_cell_beside_the_dispatched_requests() {
+    let dispatch = |value: &str| {
+        let by = json!({ "identity": "remote-user" });
+        [
+            json!({ "dispatch": { "by": by, "rules": { value: "eu" } } }),
+            forward_auth(json!({ "copyHeaders": ["remote-user"] })),
+        ]
+    };
+    let mut proxy = AuthProxy::start(&dispatch("anna@example.com"));
+    let eu = Origin::start(ok);
+    assert!(proxy.inner.put("eu", internal(&[eu.address], json!({}))).is_empty());
+    let stats =
+        proxy.inner.state.published().load().route(&id("one")).unwrap().payload.stats.clone();
+    stats.counters.symptoms().take_samples(2);
+
+    assert_eq!(proxy.status("GET /", ANNA), 200);
+    proxy.set_filters(&dispatch("bob"));
+    assert_eq!(proxy.status("GET /", ANNA), 503);
+
+    eventually("both have ended", || proxy.inner.metrics.in_flight.get() == 0);
+    let samples = stats.counters.symptoms().take_samples(0);
+    let found = Vec::from_iter(samples.iter().map(|it| (it.symptom, it.unlisted.as_deref())));
+    assert_eq!(found, [(None, None), (Some(Symptom::Failed), Some("anna@example.com"))]);
 }
 
 #[test]
@@ -302,12 +328,15 @@ fn failure_counts_for_the_cell_and_for_rollouts_of_the_first_rule() {
 
     let lines = logged.take_lines(2);
     assert_eq!([&lines[0]["rule"], &lines[0]["internal_rule"]], ["one", "eu"]);
-    assert!(lines[1]["error_detail"].as_str().unwrap().contains("dispatch value"));
+    assert_eq!([&lines[1]["refusal"], &lines[1]["filter"]], ["access", "dispatch"]);
     let routes = logged.proxy.state.published().load_full();
     let [front, cell] = ["one", "eu"].map(|name| routes.route(&id(name)).unwrap());
     let failed = [front, cell].map(|it| it.payload.stats.counters.outcomes()[Symptom::Failed]);
-    assert_eq!(failed, [1, 1]);
-    eventually("both are counted", || front.observed().outcomes[Symptom::Failed] == 2);
+    assert_eq!(failed, [0, 1]);
+    assert_eq!(front.observed().outcomes[Symptom::Failed], 1);
+    let delegated = front.payload.stats.counters.delegated();
+    assert_eq!(delegated.take().unwrap().outcomes[Symptom::Failed], 1);
+    assert_eq!(delegated.take(), None);
     assert!(logged.proxy.shown().contains("tradewind_dispatched_requests_total{rule=\"one\"} 1"));
 }
 
@@ -323,7 +352,7 @@ fn explain_names_the_cell_or_why_there_is_none() {
     let found = explained("eu1");
     assert_eq!((&found.rule, &found.internal_rule), (&Some(id("one")), &Some(id("eu"))));
     assert!(found.verdict.step.text.ends_with(&eu.address.to_string()));
-    assert_eq!(explained("gone").verdict.status_code(), Some(503));
+    assert_eq!(explained("gone").verdict.status_code(), Some(404));
 }
 
 #[test]

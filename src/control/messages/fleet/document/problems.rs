@@ -44,6 +44,9 @@ pub struct ProblemEntry {
     pub includes: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<String>,
+    /// The rules that dispatch or replay requests to `rules`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub public_rules: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
     /// The number of affected requests per second.
@@ -119,6 +122,7 @@ message!(ProblemEntry as proto::Problem {
     since: since_ms = IfGiven,
     id = AsIs,
     rules = AsIs,
+    public_rules = AsIs,
     nodes = AsIs,
     affected = AsIs,
     share = IfGiven,
@@ -194,6 +198,12 @@ impl ProblemEntry {
             since: found.since.map(wall_at),
             id: found.id(),
             rules: found.rules().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
+            public_rules: found
+                .public_rules
+                .iter()
+                .take(MAX_LISTED)
+                .map(ToString::to_string)
+                .collect(),
             nodes: found.nodes().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
             affected: (found.affected.max(0.0) * 1e3).ceil() / 1e3,
             share: found
@@ -216,7 +226,7 @@ impl ProblemEntry {
     }
 
     pub fn concerns_rule(&self, id: &str) -> bool {
-        self.rules.iter().chain(&self.rule).any(|rule| rule == id)
+        self.rules.iter().chain(&self.rule).chain(&self.public_rules).any(|rule| rule == id)
     }
 
     /// The text and the next step of a notice, on one line.

@@ -87,7 +87,7 @@ pub struct Origin {
 #[serde(default, rename_all = "camelCase")]
 pub struct Trait {
     pub outcome: String,
-    /// `status`, `path`, `target`, `replica`, `filter` or `network`.
+    /// Such as `status`, `path`, `target`, `replica`, `filter` or `network`.
     pub dimension: String,
     pub value: String,
 }

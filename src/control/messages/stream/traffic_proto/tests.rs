@@ -17,7 +17,7 @@ use tradewind_model::reports::fault_locations::{
 };
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::outcome_counts::{
-    ObservedTraffic, OtherAttempts, Outcomes, RuleOutcomes, Symptom, TargetError,
+    DelegatedTraffic, ObservedTraffic, OtherAttempts, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
@@ -248,6 +248,10 @@ fn rule_outcomes() -> RuleOutcomes {
         rejected_with: 404,
         rejected_at: vec![(3, 2)],
         events: RuleCounts::from_counts([4, 1, 0, 2]),
+        delegated: Some(Box::new(DelegatedTraffic {
+            outcomes: Outcomes::from_counts(&[9, 3]),
+            ..DelegatedTraffic::default()
+        })),
     }
 }
 

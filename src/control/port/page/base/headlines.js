@@ -18,4 +18,5 @@ export const problemTone = ({ severity }) => ({ error: "bad", warning: "warn" })
 /** The colour of the requests that a problem reports, even if it is only a notice. */
 export const lossTone = ({ severity }) => (severity === "error" ? "bad" : "warn");
 
-export const concernsRule = (problem, id) => problem.rule === id || Boolean(problem.rules?.includes(id));
+export const concernsRule = ({ rule, rules = [], publicRules = [] }, id) =>
+  rule === id || rules.includes(id) || publicRules.includes(id);

@@ -10,7 +10,7 @@ import { failures } from "../base/tables.js";
 
 /** The kinds of problems that report each outcome. */
 const KINDS = {
-  failed: ["rule_fails"],
+  failed: ["rule_fails", "unlisted_cell"],
   refused: REFUSING_KINDS,
   rejected: ["rejections_rose", "target_rejects"],
   abandoned: ["rule_hangs", "auth_unavailable", "no_responses"],

@@ -14,7 +14,9 @@ const ROWS = 50;
 /** A rule with more targets than these names only its first one. */
 const TARGETS = 2;
 /** The health of a rule whose requests have a problem of this kind. */
-const STATES = { rule_fails: "failing", rule_hangs: "hanging", rule_slow: "slow", rejections_rose: "rejecting" };
+const STATES = {
+  rule_fails: "failing", unlisted_cell: "failing", rule_hangs: "hanging", rule_slow: "slow", rejections_rose: "rejecting",
+};
 /** What people call each kind of protecting filter. The server writes it into the page. */
 const FILTER_KINDS = new Map(JSON.parse(document.getElementById("filter-kinds").textContent));
 
