@@ -17,11 +17,12 @@ use tradewind_model::reports::outcome_counts::{
 use tradewind_model::reports::roles::{RoleState, RuleRole};
 use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::summary::{BalanceChange, NodeDetails};
+use tradewind_model::reports::tenants::{TenantTable, TenantUsage};
 use tradewind_model::reports::traffic::Attempts;
 use tradewind_model::reports::tunnels::Tunnels;
 
 use super::values::{parsed, without_last_zeros};
-use crate::codecs::{AsIs, Fitting, OrDefault, Reason, SendFirst, SkipInvalid, WriteRead};
+use crate::codecs::{AsIs, Fitting, Micros, OrDefault, Reason, SendFirst, SkipInvalid, WriteRead};
 use crate::{field, fields, message, v1 as proto};
 
 /// The first rows of `RuleCounter`, which have a field of their own.
@@ -59,6 +60,7 @@ message!(
         lists_all_checks,
         replicas = Fitting(REPLICA_BYTES),
         connections = OrDefault,
+        tenants,
     },
     written = |_, message| {
         message.connections.take_if(|it| it.encoded_len() == 0);
@@ -104,6 +106,12 @@ message!(OtherAttempts {
 message!((String, String) as proto::CutOffRelay { 0: node, 1: region });
 message!(RuleRole { rule, state, holders = AsIs, rivals = AsIs, down_holder = AsIs });
 message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
+message!((String, TenantUsage) as proto::TenantUsage {
+    0: name,
+    1: TenantUsage {
+        requests, failed, refused, received = AsIs, sent = AsIs, target_time: target_time_us = Micros,
+    },
+});
 message!((RuleId, Vec<FaultLocation>) as proto::RuleFaultLocations { 0: rule, 1: places = SkipInvalid });
 message!(FaultLocation { symptom, dimension, value, is_mostly_bad: mostly_bad });
 message!(ReplicaSet { url = AsIs, replicas = SkipInvalid });
@@ -129,6 +137,20 @@ fields! {
     Box<DelegatedTraffic> as proto::DelegatedTraffic:
         |it| (**it).to_wire(),
         |wire, name| DelegatedTraffic::from_wire(wire, name).map(Box::new);
+    TenantTable as Vec<proto::TenantUsage>: |it| {
+        let rows = [("", &it.others)].into_iter().chain(it.tenants());
+        let rows = rows.filter(|(_, usage)| usage.requests > 0);
+        rows.map(|(name, usage)| (name.to_owned(), *usage).to_wire()).collect()
+    }, |wire, name| {
+        let mut table = TenantTable::default();
+        for row in wire {
+            match <(String, TenantUsage)>::from_wire(row, name)? {
+                (tenant, usage) if tenant.is_empty() => table.others.add(&usage),
+                (tenant, usage) => table.add(&tenant, &usage),
+            }
+        }
+        Ok(table)
+    };
     Outcomes as Vec<u64>:
         |it| without_last_zeros(it.counts().collect()),
         |wire, name| Ok(Outcomes::from_counts(&Vec::from_wire(wire, name)?));

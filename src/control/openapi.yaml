@@ -225,6 +225,7 @@ paths:
       parameters:
         - { name: rule, in: query, schema: { type: string } }
         - { name: host, in: query, schema: { type: string } }
+        - { name: tenant, in: query, schema: { type: string } }
         - { name: client, in: query, schema: { type: string }, description: "A client IP address or CIDR range." }
         - { name: status, in: query, schema: { type: string }, description: "A status code or class, such as 404 or 5xx." }
         - { name: rate, in: query, schema: { type: integer, minimum: 0 },
@@ -321,6 +322,7 @@ paths:
         - { name: url, in: query, schema: { type: string }, description: "The request URL. Required unless `port` is set." }
         - { name: method, in: query, schema: { type: string }, description: "The request method (default GET)." }
         - { name: header, in: query, schema: { type: array, items: { type: string } }, description: "A request header, as NAME:VALUE." }
+        - { name: tenant, in: query, schema: { type: string } }
         - { name: client, in: query, schema: { type: string }, description: "The IP address of the client." }
         - { name: peer, in: query, schema: { type: string }, description: "The IP address that the connection comes from, if it differs from the client's." }
         - { name: port, in: query, schema: { type: string }, description: "The named port that receives the request, if not a default port. `url` is not required for TCP rules." }
@@ -491,6 +493,7 @@ paths:
         - { name: node, in: path, required: true, schema: { type: string } }
         - { name: rule, in: query, schema: { type: string } }
         - { name: host, in: query, schema: { type: string } }
+        - { name: tenant, in: query, schema: { type: string } }
         - { name: client, in: query, schema: { type: string } }
         - { name: status, in: query, schema: { type: string } }
         - { name: rate, in: query, schema: { type: integer, minimum: 0 } }

@@ -7,6 +7,8 @@ pub const KEY_LINKS: usize = 1_024;
 
 /// Maximum bytes of a request or response that a rule may buffer.
 pub const BUFFER_BYTES: u64 = 1 << 30;
+/// Maximum bytes of a tenant's name: enough for any host name.
+pub const TENANT_BYTES: usize = 253;
 /// Maximum rules in a ledger.
 pub const RULES: usize = 1_000_000;
 

@@ -31,7 +31,7 @@ use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::phases::{
     access, acme, admission, affinity, auth, compress, delegation, edit_response, error_page,
     keep_alive, local, mirror, observe, passthrough, preconditions, purge, rate_limit, ready,
-    redirect, refusal, relayed, replay, rewrite, route, sticky,
+    redirect, refusal, relayed, replay, rewrite, route, sticky, tenant,
 };
 use crate::transport::bodies::client_body::ClientBody;
 use crate::transport::failure::RequestFailure;
@@ -140,11 +140,13 @@ impl Pipeline {
 
         // The rule and the sites of the host are read once, from one snapshot.
         route::find(exchange)?;
+        tenant::note(exchange);
         passthrough::check(exchange)?;
         access::check(exchange)?;
         rate_limit::count(&self.limiter, exchange)?;
         route::require_rule(exchange)?;
         auth::authenticate(&self.auth, exchange).await?;
+        tenant::identify(exchange)?;
         rate_limit::count_identity(&self.limiter, exchange)?;
         delegation::prepare(exchange)?;
 

@@ -1,8 +1,8 @@
 //! The items of a value that authentication has established, such as the roles in a claim.
 //!
-//! `jwt.claims`, `onlyFor`, `key.identity` and `dispatch` all read values through this type, so a
-//! token cannot have a plan for one of them and lack it for another. The headers that targets
-//! receive are out of scope.
+//! `jwt.claims`, `onlyFor`, `key.identity`, `tenant` and `dispatch` all read values through this
+//! type, so a token cannot have a plan for one of them and lack it for another. The headers that
+//! targets receive are out of scope.
 
 use std::collections::BTreeSet;
 

@@ -13,6 +13,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::refusal::{Refusals, StatusClasses};
 use tradewind_model::reports::rule_counts::RuleCounter;
+use tradewind_model::reports::tenants::TenantTable;
 
 use super::counters::mirror::MirrorCounters;
 use super::counters::tunnel::TunnelCounters;
@@ -88,6 +89,8 @@ pub struct ThreadMetrics {
     pub duration: Histogram<14>,
     pub overhead: Histogram<11>,
     pub refusals: ThreadRefusals,
+    /// The usage of tenants since the last traffic summary.
+    pub tenants: Mutex<TenantTable>,
     /// Responses of rules with a sticky cookie, in the order of `StickyResult`.
     pub sticky: [SingleWriterCounter; 3],
     /// Connections to targets that are idle now.
@@ -131,6 +134,7 @@ impl Default for ThreadMetrics {
             duration: Histogram::new(&DURATION_BOUNDS),
             overhead: Histogram::new(&FROM_50_MICROSECONDS),
             refusals: ThreadRefusals::default(),
+            tenants: Mutex::default(),
             sticky: Default::default(),
             idle_target_connections: SingleWriterCounter::default(),
             evicted_target_connections: SingleWriterCounter::default(),
@@ -250,6 +254,14 @@ impl RequestMetrics {
     /// The rules that have refused credentials since the last call, each with the last reason.
     pub fn take_auth_failures(&self) -> Vec<(RuleId, String)> {
         self.collected_refusals().take_auth_failures()
+    }
+
+    /// Moves the usage of tenants since the last call to `table`.
+    pub fn take_tenants(&self, table: &mut TenantTable) {
+        for tally in &*self.tallies.locked() {
+            let counted = std::mem::take(&mut *tally.tenants.locked());
+            table.merge(&counted);
+        }
     }
 
     /// Collects the new refusals of all threads, and returns the node's totals.

@@ -1,6 +1,7 @@
 //! The traits that a rule's bad requests have in common, and the state of each target's replicas.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::outcome_counts::Symptom;
@@ -35,6 +36,8 @@ words! {
         Network = "network",
         /// The requested host.
         Host = "host",
+        /// The request's tenant.
+        Tenant = "tenant",
         /// A value for which the rule's `dispatch` or `replay` filter lists no internal rule.
         Unlisted = "unlisted",
         /// Whether a single client sent nearly all of the requests. The value is a `Senders`.
@@ -83,6 +86,8 @@ pub struct RequestSample {
     pub path: String,
     /// The requested host.
     pub host: String,
+    /// The request's tenant.
+    pub tenant: Option<Arc<str>>,
     /// The client's address.
     pub client: IpAddr,
     /// The URL of the last target.
@@ -130,6 +135,7 @@ impl RequestSample {
             path: path_pattern(method, path),
             host: String::new(),
             client,
+            tenant: None,
             target: None,
             replica: None,
             filter: None,

@@ -21,6 +21,7 @@ pub mod roles;
 pub mod rule_counts;
 pub mod span;
 pub mod summary;
+pub mod tenants;
 pub mod traffic;
 pub mod tunnels;
 

@@ -16,6 +16,7 @@ use super::outcome_counts::{
 use super::refusal::{RefusalSummary, RuleRefusals, SiteRequests};
 use super::relay_problem::RelayProblem;
 use super::roles::RuleRole;
+use super::tenants::TenantTable;
 use super::traffic::{RefusedClient, Requests, RuleTraffic, TargetCondition};
 use super::tunnels::Tunnels;
 use crate::ids::{RuleId, Version};
@@ -136,6 +137,8 @@ pub struct NodeDetails {
     pub clients: Vec<u32>,
     /// The changes in the load balancing of rules that no earlier summary had, the oldest first.
     pub balance_changes: Vec<(RuleId, BalanceChange)>,
+    /// The usage of the heaviest tenants since each was last listed.
+    pub tenants: TenantTable,
 }
 
 /// A change of the locality that a rule prefers at a node, or of the condition of one of its targets.

@@ -179,10 +179,10 @@ impl Locator {
         location.values.remove(&Dimension::Victims);
         location.victims = self.victims(symptom, second);
 
-        // Blame a node or region only if nothing about the requests stands out. A failing path, host
-        // or cell may be requested at only one node.
+        // Blame a node or region only if nothing about the requests stands out. A failing path,
+        // host, tenant or cell may be requested at only one node.
         if location.path_or_host().is_none()
-            && location.value(Dimension::Unlisted).is_none()
+            && location.first_of([Dimension::Tenant, Dimension::Unlisted]).is_none()
             && let Some((dimension, name, part)) = self.splits.get(&symptom).and_then(Split::origin)
         {
             location.values.insert(dimension, name);
@@ -296,8 +296,11 @@ impl<'a> SymptomLocation<'a> {
             && self
                 .value(Dimension::Target)
                 .is_some_and(|url| named.iter().any(|it| it.to_string() == url));
+        let host = self.value(Dimension::Host);
+        let tenant = self.value(Dimension::Tenant).filter(|tenant| Some(*tenant) != host);
         let locations = [
-            self.value(Dimension::Host).map(|host| format!("for host {host}")),
+            tenant.map(|tenant| format!("for tenant {tenant}")),
+            host.map(|host| format!("for host {host}")),
             self.value(Dimension::Path).map(|path| format!("for {path}")),
             self.origin().map(|origin| format!("at {origin}")),
             if is_named { None } else { self.server().map(|server| format!("at {server}")) },

@@ -176,8 +176,14 @@ impl SymptomWindow<'_> {
             return Vec::new();
         }
 
-        // Find the path, host, replica and target that stand out.
-        let dimensions = [Dimension::Path, Dimension::Host, Dimension::Replica, Dimension::Target];
+        // Find the path, host, tenant, replica and target that stand out.
+        let dimensions = [
+            Dimension::Path,
+            Dimension::Host,
+            Dimension::Tenant,
+            Dimension::Replica,
+            Dimension::Target,
+        ];
         let mut locations: Vec<FaultLocation> =
             dimensions.into_iter().filter_map(|it| self.outlier(it)).collect();
         locations.extend(self.unlisted());
@@ -312,6 +318,7 @@ fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
                 .into(),
         },
         Dimension::Host => vec![host.clone()],
+        Dimension::Tenant => Vec::from_iter(sample.tenant.as_deref().map(str::to_owned)),
         Dimension::Node
         | Dimension::Region
         | Dimension::Unlisted

@@ -32,6 +32,7 @@ impl Fleet {
                     let client = if node == 1 { number / 3 } else { number };
                     let path = if number < 3 { "checkout" } else { "cart" };
                     RequestSample {
+                        tenant: Some(format!("t{}", number % 10).into()),
                         target: Some("http://web".to_owned()),
                         replica: Some([10, 0, 0, number % 4].into()),
                         symptom: fails(node, number).then_some(Symptom::Failed),
@@ -77,6 +78,12 @@ fn locates_failing_node_region_or_path_until_recovery() {
     check(40, |node, _| node == 7, "at node n7");
     check(6, |node, _| node < 2, "at region r0");
     check(3, |_, number| number < 3, "for POST /api/checkout/*");
+}
+
+#[test]
+fn failing_tenant_is_named_instead_of_the_node_that_it_uses() {
+    let (text, _) = Fleet::of(3).run(20, |node, number| node == 0 && number % 10 == 7);
+    assert_eq!(text, "only for tenant t7");
 }
 
 #[test]

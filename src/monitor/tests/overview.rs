@@ -5,7 +5,7 @@ use tradewind_model::reports::fault_locations::{
     Dimension, FaultLocation, ReplicaFault, ReplicaSet,
 };
 use tradewind_model::reports::outcome_counts::{
-    DelegatedTraffic, Outcomes, RuleOutcomes, TargetError,
+    DelegatedTraffic, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::roles::{RoleState, RuleRole};

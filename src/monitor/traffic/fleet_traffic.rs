@@ -15,6 +15,7 @@ use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::reports::refusal::RefusalReason;
 use tradewind_model::reports::roles::RuleRole;
 use tradewind_model::reports::summary::{BalanceChange, TrafficSummary};
+use tradewind_model::reports::tenants::TenantTable;
 use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::rule::ports::NamedPort;
 use tradewind_model::rule::target::TargetAddress;
@@ -28,6 +29,7 @@ use super::rule_target::{Refused, RuleTarget, RuleTargetKey};
 use super::rule_watch::RuleWatch;
 use super::table::TrafficTable;
 use super::target_row::TargetRow;
+use super::tenants::FleetTenants;
 use super::totals::{FleetSecond, FleetStep};
 use super::window::{Recent, SlidingWindow, WINDOW, step};
 use crate::detector::harm::Harm;
@@ -47,6 +49,7 @@ pub struct FleetTraffic {
     pub(crate) rules: TrafficTable<RuleId, RuleRow>,
     pub(crate) nodes: TrafficTable<NodeId, NodeRow>,
     pub(crate) clients: FleetClients,
+    pub(crate) tenants: FleetTenants,
     /// The targets by their URLs.
     pub(crate) targets: BTreeMap<Arc<str>, Arc<TargetRow>>,
     pub(crate) regions: RegionNames,
@@ -81,6 +84,7 @@ impl FleetTraffic {
         self.seconds.at(arrival.second).add(&arrival);
         self.steps.at(step(now)).add(summary);
         self.rollouts.add_summary(node, summary, now);
+        self.tenants.add(&arrival);
 
         // Update the row of the node, and then those of its rules and targets.
         let mut failed_checks = Vec::new();
@@ -165,6 +169,11 @@ impl FleetTraffic {
         if let Some(row) = self.nodes.get(node).filter(|it| !it.last.relay_problems.is_empty()) {
             copy.nodes.entry(node, usize::MAX, || row.clone());
         }
+    }
+
+    /// The usage of tenants in about the last minute.
+    pub fn tenant_usage(&self, now: Moment) -> TenantTable {
+        self.tenants.recent(now)
     }
 
     /// The last summaries of the nodes that still send them.

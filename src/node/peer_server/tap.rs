@@ -47,6 +47,7 @@ fn read_filter(query: &str) -> Result<TapFilter, String> {
         match name {
             "rule" => filter.rule = Some(value),
             "host" => filter.host = Some(value),
+            "tenant" => filter.tenant = Some(value),
             "client" => filter.client = Some(Network::parse(&value).ok_or_else(wrong)?),
             "status" => {
                 filter.statuses = Some(TapFilter::parse_statuses(&value).ok_or_else(wrong)?);

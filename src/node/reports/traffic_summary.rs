@@ -20,6 +20,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{MAX_LISTED, Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::summary::{NodeDetails, RolloutStats, RuleSummary, TrafficSummary};
+use tradewind_model::reports::tenants::TenantTable;
 use tradewind_model::reports::traffic::Requests;
 use tradewind_model::rule::{Action, Balance};
 use tradewind_monitor::fault_locations::sampler::Sampler;
@@ -51,6 +52,9 @@ use crate::activation::{Activator, StagedRuleState};
 use crate::message::DriverMessage;
 use crate::view::NodeView;
 
+/// How many tenants a summary lists for each measure. Together they take about 1 KiB.
+const TENANTS_PER_MEASURE: usize = 8;
+
 /// The parts of a node that summaries are made from.
 pub(crate) struct SummarySources {
     pub(crate) routes: Arc<ArcSwap<Routes>>,
@@ -79,6 +83,8 @@ pub(crate) struct Summarizer {
     places: Sampler,
     replicas: ReplicaSummarizer,
     balance_changes: BalanceChanges,
+    /// The usage of tenants that no summary has listed yet.
+    tenants: TenantTable,
     /// The offset by which the list of rollout stats is rotated, so that the rules take turns.
     turn: usize,
     last: Moment,
@@ -142,6 +148,7 @@ impl Summarizer {
             places: Sampler::default(),
             replicas: ReplicaSummarizer::default(),
             balance_changes: BalanceChanges::default(),
+            tenants: TenantTable::default(),
             turn: 0,
             last,
         }
@@ -179,6 +186,8 @@ impl Summarizer {
             .balance_changes
             .summarize(busy.iter().map(|(_, route)| &***route), self.node.clock);
         details.tunnels = self.node.requests.tunnels.take();
+        self.node.requests.take_tenants(&mut self.tenants);
+        details.tenants = self.tenants.take_heaviest(TENANTS_PER_MEASURE);
         details.connections = self.certificates.connections(&self.node.requests, &routes);
 
         // Fill in the totals and the problems of the whole node.

@@ -42,7 +42,7 @@ pub(super) async fn requests(
         }
         Ok(Ok(answer)) if answer.status() == StatusCode::BAD_REQUEST => {
             return problem::bad_query(
-                "invalid query: supported parameters are rule, host, client, status and rate",
+                "invalid query: supported parameters are rule, host, tenant, client, status and rate",
             );
         }
         Ok(Ok(answer)) => format!("it returned {}", answer.status()),

@@ -13,6 +13,7 @@ use http::uri::{PathAndQuery, Uri};
 use tradewind_balancer::sticky::Visit;
 use tradewind_model::rule::cache::CacheFilter;
 use tradewind_model::rule::{Balance, HashKey};
+use tradewind_rules::filters::request_key::TenantKey;
 use tradewind_rules::filters::{ReceivedRequest, cookie_pairs};
 
 use super::store::CacheKey;
@@ -150,10 +151,12 @@ impl<'r> CacheKeyInputs<'r> {
             }
         }
 
-        if let Some(key) = filters.delegation.as_ref().and_then(|it| it.dispatch_key())
-            && let Ok(Some(value)) = filters.effective_key(key).value(&self.received)
-        {
-            visit(KeyPart::Field(key.header()), &value);
+        // Visit the headers that name the cell and the tenant.
+        let cell = filters.delegation.as_ref().and_then(|it| it.dispatch_key());
+        for key in cell.into_iter().chain(filters.tenant.all().next().and_then(TenantKey::header)) {
+            if let Ok(Some(value)) = filters.effective_key(key).value(&self.received) {
+                visit(KeyPart::Field(key.header()), &value);
+            }
         }
 
         // Visit the headers that authentication and filters set.

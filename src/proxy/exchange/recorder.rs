@@ -8,6 +8,7 @@ mod derived;
 mod ending;
 mod limits;
 mod route_cell;
+mod tenant;
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -90,8 +91,11 @@ pub(crate) struct RequestRecorder {
     is_omitted: Cell<bool>,
     /// The rule or site that refused the request.
     refused_by: Cell<Option<RuleId>>,
-    /// Why a dispatch or a replay has failed, or which share is used up.
+    /// What the error type does not say, such as why a dispatch has failed.
     error_detail: OnceCell<Cow<'static, str>>,
+    /// The rate limit that refused the request.
+    limit: OnceCell<Box<str>>,
+    tenant: OnceCell<Arc<str>>,
     role: Cell<RecorderRole>,
     /// The received and the sent bytes that have already been added to the metrics.
     counted_bytes: Cell<(u64, u64)>,
@@ -167,6 +171,8 @@ impl RequestRecorder {
             is_omitted: Cell::new(false),
             refused_by: Cell::new(None),
             error_detail: OnceCell::new(),
+            limit: OnceCell::new(),
+            tenant: OnceCell::new(),
             role: Cell::new(RecorderRole::Whole),
             counted_bytes: Cell::new((0, 0)),
         })
@@ -298,7 +304,8 @@ impl RequestRecorder {
             && is_delegated
             && !was_delegated
         {
-            route.matched().payload.stats.counters.symptoms().add_sample(*sample);
+            let sample = RequestSample { tenant: self.tenant().cloned(), ..*sample };
+            route.matched().payload.stats.counters.symptoms().add_sample(sample);
         }
         self.start_over(route);
     }
@@ -472,6 +479,12 @@ impl RequestRecorder {
     pub(crate) fn refused(&self, refusal: LoggedRefusal, by: Option<RuleId>) {
         self.record.borrow_mut().refusal = Some(refusal);
         self.refused_by.set(by);
+    }
+
+    /// Records which rate limit the client has reached. `client` is the name that reports show.
+    pub(crate) fn limited(&self, limit: &str, client: &str) {
+        self.limit.get_or_init(|| limit.into());
+        self.error_detail.get_or_init(|| format!("{client} has reached the limit").into());
     }
 
     /// Records the cache result, and the reason if the response was not stored.

@@ -108,6 +108,7 @@ impl RequestTrace {
         &self,
         method: &str,
         route: Option<&ActiveRoute>,
+        tenant: Option<&str>,
         record: &RequestRecord,
         has_failed: bool,
     ) {
@@ -129,6 +130,7 @@ impl RequestTrace {
             let version = record.rule_version.map(|version| version.get());
             attributes.extend(version.map(|of| ("tradewind.rule_version", number(of))));
         }
+        attributes.extend(tenant.map(|name| ("tradewind.tenant", text(name))));
         if let Some(status) = record.grpc_status {
             attributes.push(("rpc.grpc.status_code", number(status.into())));
         }

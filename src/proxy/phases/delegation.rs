@@ -8,9 +8,10 @@ use std::sync::Arc;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_rules::filters::ReceivedRequest;
-use tradewind_rules::filters::delegation::{Delegation, DispatchKey, Trigger};
+use tradewind_rules::filters::delegation::{Delegation, Trigger};
 use tradewind_rules::filters::header_removal::remove_matching;
 use tradewind_rules::filters::header_spelling::is_read_as;
+use tradewind_rules::filters::request_key::HeaderKey;
 
 use crate::exchange::Exchange;
 use crate::routes::active::ActiveRoute;
@@ -69,11 +70,11 @@ fn apply(exchange: &mut Exchange, settings: &Delegation) -> Result<(), RequestFa
 pub(super) fn cell_of<'s>(
     entry: &ActiveRoute,
     settings: &'s Delegation,
-    key: &DispatchKey,
+    key: &HeaderKey,
     request: &ReceivedRequest<'_>,
 ) -> Result<Option<&'s RuleId>, RequestFailure> {
     let key = entry.payload.policy.filters.effective_key(key);
-    let is_authenticated = matches!(key, DispatchKey::Identity(_));
+    let is_authenticated = matches!(key, HeaderKey::Identity(_));
     // A rule whose pools are empty still has targets of its own, which are merely unavailable.
     let has_targets = !entry.payload.upstreams.is_empty() || entry.rule.pools.is_some();
 

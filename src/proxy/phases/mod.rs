@@ -28,4 +28,5 @@ pub(super) mod rewrite;
 mod rewrite_protection;
 pub(super) mod route;
 pub(super) mod sticky;
+pub(super) mod tenant;
 mod url_template;

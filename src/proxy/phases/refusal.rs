@@ -12,7 +12,7 @@ use tradewind_model::network::is_private;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_rules::filters::{ActiveFilters, AuthMethod};
+use tradewind_rules::filters::{ActiveFilters, ActiveLimit, AuthMethod};
 use tradewind_telemetry::refusals::LoggedRefusal;
 
 use crate::exchange::Exchange;
@@ -58,10 +58,11 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
     record(exchange, LoggedRefusal { cause, filter: None }, by);
 }
 
-/// Records that a rate limit of this rule or site has refused the request.
-pub(super) fn record_rate_limit(exchange: &Exchange, by: &RuleId) {
+/// Records that a rate limit has refused the request. `client` is the name that reports show.
+pub(super) fn record_rate_limit(exchange: &Exchange, limit: &ActiveLimit, client: &str) {
     let refusal = LoggedRefusal { cause: RefusalCause::RateLimit, filter: Some("rateLimit") };
-    record(exchange, refusal, Some(by));
+    record(exchange, refusal, Some(&limit.rule));
+    exchange.recorder.limited(&limit.rate, client);
 }
 
 /// Records that an authentication method has refused the request with this reply. An unavailable
@@ -148,7 +149,10 @@ pub(super) fn record(exchange: &Exchange, refusal: LoggedRefusal, by: Option<&Ru
 ///
 /// Several may do so, because equal settings share their filters. The most specific one has then
 /// made the decision, and is returned.
-fn owner(exchange: &Exchange, has_it: impl Fn(&ActiveFilters) -> bool) -> Option<&RuleId> {
+pub(super) fn owner(
+    exchange: &Exchange,
+    has_it: impl Fn(&ActiveFilters) -> bool,
+) -> Option<&RuleId> {
     first_level(exchange, |policy| has_it(&policy.filters))
 }
 

@@ -45,8 +45,11 @@ const TABLE: &[(&str, &str, Inheritance, WithPassthrough)] = &[
 
 /// The fields that need a format above `LOWEST_RULE_FORMAT`: that format, the path to their message
 /// and their names. A kind of filter is a field at the path `filters[].`.
-const NEW_FIELDS: &[(u32, &str, &str)] =
-    &[(21, "filters[].jwt.", "anyIssuer"), (21, "health.active.", "exclusiveBy")];
+const NEW_FIELDS: &[(u32, &str, &str)] = &[
+    (21, "filters[].jwt.", "anyIssuer"),
+    (21, "health.active.", "exclusiveBy"),
+    (21, "filters[].", "tenant"),
+];
 
 /// A field, or a combination of fields, that needs a rule format above `LOWEST_RULE_FORMAT`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -159,8 +159,12 @@ impl PartlyKnownRule {
     fn may_protect(&self, at: &str) -> bool {
         let settings = |kind: &'static FilterKind| Some((kind, self.tree.at(at)?.get(kind.name)?));
         match KINDS.iter().find_map(settings) {
-            // Treat these as protection, or their requests would reach the wrong targets.
-            Some((FilterKind { name: "passthrough" | "dispatch" | "replay", .. }, _)) => true,
+            // Treat these as protection, or their requests would reach the wrong targets or be
+            // answered with the cached responses of another tenant.
+            Some((
+                FilterKind { name: "passthrough" | "dispatch" | "replay" | "tenant", .. },
+                _,
+            )) => true,
             Some((kind, settings)) => kind.protection(settings.get("dryRun").is_some()).is_some(),
             None => self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number)),
         }

@@ -27,6 +27,7 @@ use super::filter_input::FilterInput;
 use super::header_spelling::is_read_as;
 use super::mirror::Mirror;
 use super::received_request::ReceivedRequest;
+use super::request_key::TenantKey;
 use super::source::FilterSource;
 use super::vary::{headers_in, vary_by};
 
@@ -41,6 +42,8 @@ pub struct ActiveFilters {
     pub auth: FilterStage<AuthMethod>,
     /// The headers that the authentication of other rules sets on the request's host.
     pub headers_of_host: Vec<HeaderName>,
+    /// The `tenant` filters, of which the first is used.
+    pub tenant: FilterStage<TenantKey>,
     /// The `dispatch` or `replay` filter.
     pub delegation: Option<Arc<Delegation>>,
     /// Rewrites of the URL and `Host`. The first that applies runs when the rule is chosen.
@@ -329,6 +332,11 @@ impl Activation<'_> {
         let does = Arc::new(method);
         let step = self.step(does);
         self.filters.auth.0.push(step);
+    }
+
+    pub(super) fn name_tenant(&mut self, key: TenantKey) {
+        let step = self.step(Arc::new(key));
+        self.filters.tenant.0.push(step);
     }
 
     pub(super) fn delegate(&mut self, settings: Delegation) {

@@ -83,6 +83,8 @@ pub struct LimitClient {
     name: String,
     /// Whether the name is the value of the limit's key, and not the client's address.
     is_key: bool,
+    /// Whether the name is also that of the request's tenant, and so is no secret.
+    is_tenant: bool,
 }
 
 /// The buckets of one client.
@@ -120,7 +122,7 @@ impl ActiveLimit {
     }
 
     /// Identifies the client by the limit's key, or by its address if the key is missing or empty.
-    pub fn client(&self, request: &ReceivedRequest<'_>) -> LimitClient {
+    pub fn client(&self, request: &ReceivedRequest<'_>, tenant: Option<&str>) -> LimitClient {
         let headers = &request.parts.headers;
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         let named = match &self.key {
@@ -132,8 +134,10 @@ impl ActiveLimit {
         };
 
         match named {
-            Some(name) if !name.is_empty() => LimitClient { name, is_key: true },
-            _ => LimitClient { name: network(request.client), is_key: false },
+            Some(name) if !name.is_empty() => {
+                LimitClient { is_tenant: tenant == Some(&name), name, is_key: true }
+            }
+            _ => LimitClient { name: network(request.client), is_key: false, is_tenant: false },
         }
     }
 
@@ -161,7 +165,7 @@ impl ActiveLimit {
 
     /// The client's name for use outside the node, redacted if it may be a secret.
     pub fn reported(&self, client: &LimitClient) -> String {
-        if self.key.may_be_secret() {
+        if self.key.may_be_secret() && !client.is_tenant {
             client_name::redact(&client.name)
         } else {
             client.name.clone()
@@ -294,7 +298,7 @@ mod tests {
     use super::*;
 
     fn client(name: &str, is_key: bool) -> LimitClient {
-        LimitClient { name: name.to_owned(), is_key }
+        LimitClient { name: name.to_owned(), is_key, is_tenant: false }
     }
 
     fn limit(key: ClientKey) -> ActiveLimit {

@@ -11,7 +11,7 @@ use http::HeaderName;
 
 use super::active::{ActiveFilters, EditHead, FilterStage, FilterStep};
 use super::auth::AuthMethod;
-use super::delegation::DispatchKey;
+use super::request_key::HeaderKey;
 use super::source::FilterSource;
 
 /// The filters of one rule or site.
@@ -62,6 +62,7 @@ impl ActiveFilters {
             headers_of_host: Vec::new(),
             delegation: rule.and_then(|rule| rule.delegation.clone()),
             limits: most_specific_first(answering, |filters| &filters.limits),
+            tenant: most_specific_first(answering, |filters| &filters.tenant),
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
             abort: most_specific_first(&levels, |filters| &filters.abort),
             mirrors: most_specific_first(&levels, |filters| &filters.mirrors),
@@ -88,11 +89,11 @@ impl ActiveFilters {
         filters
     }
 
-    /// The key by which `dispatch` selects a cell. A header that authentication sets on the host
-    /// is read as an identity, because the client's value has been removed.
-    pub fn effective_key(&self, key: &DispatchKey) -> DispatchKey {
+    /// The key that `dispatch` or `tenant` reads. A header that authentication sets on the host is
+    /// read as an identity, because the client's value has been removed.
+    pub fn effective_key(&self, key: &HeaderKey) -> HeaderKey {
         match key {
-            DispatchKey::Header(name) if self.reserves(name) => DispatchKey::Identity(name.clone()),
+            HeaderKey::Header(name) if self.reserves(name) => HeaderKey::Identity(name.clone()),
             _ => key.clone(),
         }
     }

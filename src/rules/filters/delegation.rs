@@ -1,6 +1,5 @@
 //! The settings of `dispatch` and `replay`, which delegate requests to internal rules.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::header::HeaderName;
@@ -8,9 +7,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::limits::NAMED_RULES;
 use tradewind_model::rule::{FilterSettings, Rule, same};
 
-use super::header_spelling::is_read_as;
-use super::received_request::ReceivedRequest;
-use crate::identity_items::NotSingle;
+use super::request_key::HeaderKey;
 use crate::syntax::problems::Findings;
 use crate::syntax::section::{Parser, Section};
 use crate::syntax::text::rule_id;
@@ -27,17 +24,8 @@ pub struct Delegation {
 /// What selects the internal rule.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Trigger {
-    Dispatch(DispatchKey),
+    Dispatch(HeaderKey),
     Replay(ReplayHeaders),
-}
-
-/// The value by which requests are dispatched.
-#[derive(Clone, Debug, PartialEq)]
-pub enum DispatchKey {
-    /// A header as authentication has set it.
-    Identity(HeaderName),
-    /// A header of the client. See `ActiveFilters::effective_key` for one that authentication sets.
-    Header(HeaderName),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -63,7 +51,7 @@ impl Delegation {
         rule.filters.iter().find_map(|filter| filter.settings())
     }
 
-    pub fn dispatch_key(&self) -> Option<&DispatchKey> {
+    pub fn dispatch_key(&self) -> Option<&HeaderKey> {
         match &self.trigger {
             Trigger::Dispatch(key) => Some(key),
             Trigger::Replay(_) => None,
@@ -105,37 +93,6 @@ impl Delegation {
         let pairs =
             settings.read_pairs("rules", NAMED_RULES, "key", (parse_key, parse_id), findings);
         pairs.into_iter().filter_map(|(key, id)| Some((key, RuleId::parse(&id)?))).collect()
-    }
-}
-
-impl DispatchKey {
-    pub fn header(&self) -> &HeaderName {
-        let (DispatchKey::Identity(name) | DispatchKey::Header(name)) = self;
-        name
-    }
-
-    /// The request's value, or `None` if it is missing or empty.
-    ///
-    /// # Errors
-    /// Fails unless an authenticated value is a single item. Also fails if a client repeats its
-    /// header, even in another spelling, which an application might read instead.
-    pub fn value<'r>(
-        &self,
-        request: &ReceivedRequest<'r>,
-    ) -> Result<Option<Cow<'r, [u8]>>, NotSingle> {
-        let name = self.header().as_str();
-        if let DispatchKey::Identity(_) = self {
-            let item = request.items(name).into_single()?;
-            return Ok(item.map(|item| item.into_bytes().into()));
-        }
-
-        let headers = request.parts.headers.iter();
-        let spellings = headers.filter(|(sent, _)| is_read_as(sent.as_str(), name));
-        let mut values = spellings.map(|(_, value)| value.as_bytes());
-        match (values.next(), values.next()) {
-            (first, None) => Ok(first.filter(|value| !value.is_empty()).map(Cow::from)),
-            (_, Some(_)) => Err(NotSingle),
-        }
     }
 }
 

@@ -25,6 +25,7 @@ mod mirror;
 mod origin;
 mod received_request;
 pub mod replay_header;
+pub mod request_key;
 mod source;
 mod vary;
 
@@ -99,6 +100,10 @@ pub(crate) fn read(
             let error =
                 InvalidValue::new(format!("{} cannot be used in a site or with `when`", kind.name));
             let hint = "add the filter to the rule that defines the targets, without `when`";
+            findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));
+        } else if kind.name == kinds::tenant::KIND.name && section.has("when") {
+            let error = InvalidValue::new("tenant cannot be used with `when`");
+            let hint = "give the requests that name their tenant differently a rule of their own";
             findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));
         } else if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));

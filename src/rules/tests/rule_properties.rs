@@ -71,6 +71,7 @@ fn every_rule_field_is_validated_and_stored() {
         "filters": [
             { "jwt": { "keysFile": "keys", "copyClaims": { "org": "x-org", "plan": "x-plan" } } },
             { "rateLimit": { "rate": "1/s", "key": { "identity": "x-org" }, "onlyFor": { "x-plan": "free" } } },
+            { "tenant": { "identity": "x-org" } },
             { "dispatch": { "by": { "identity": "x-org" }, "rules": { "acme": "cell" } } },
         ],
         "targets": [{ "url": "http://10.0.0.1" }],
@@ -85,6 +86,12 @@ fn every_rule_field_is_validated_and_stored() {
     });
     given_fields(rule_data(), &stored_tree(&read(&cells).data).unwrap(), &mut found);
     assert_eq!(unvalidated_fields(&cells), [""; 0]);
+
+    for tenant in [serde_json::json!({ "header": "x-org" }), serde_json::json!({ "host": true })] {
+        let site = serde_json::json!({ "site": {}, "filters": [{ "tenant": tenant }] });
+        given_fields(rule_data(), &stored_tree(&read(&site).data).unwrap(), &mut found);
+        assert_eq!(unvalidated_fields(&site), [""; 0]);
+    }
 
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     for _ in 0..10_000 {

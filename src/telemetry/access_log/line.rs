@@ -52,16 +52,20 @@ pub struct LogTextFields<'a> {
     pub refused_by: Option<&'a [u8]>,
     /// The rule to which `rule` delegated the request. Omitted from the line if `None`.
     pub internal_rule: Option<&'a [u8]>,
-    /// Why a dispatch or a replay has failed. Omitted from the line if `None`.
+    /// What the error type does not say about a failure. Omitted from the line if `None`.
     pub error_detail: Option<&'a [u8]>,
+    /// The rate limit that refused the request. Omitted from the line if `None`.
+    pub limit: Option<&'a [u8]>,
+    /// Omitted from the line if `None`.
+    pub tenant: Option<&'a [u8]>,
 }
 
 /// The length of each text in bytes, in the order of the fields of `LogTextFields`.
-pub(crate) type Lengths = [u16; 15];
+pub(crate) type Lengths = [u16; 17];
 
 impl LineTexts {
     pub(crate) fn new() -> LineTexts {
-        LineTexts { lengths: [NONE; 15], bytes: Vec::with_capacity(USUAL) }
+        LineTexts { lengths: [NONE; 17], bytes: Vec::with_capacity(USUAL) }
     }
 
     /// Copies the texts of a new request, except for its rule, target and nodes, which are not
@@ -100,10 +104,20 @@ impl LineTexts {
         self.append(RULE + 5, Some(id));
     }
 
-    /// Adds what became of a dispatch or a replay, after all other texts.
+    /// Adds what became of a dispatch or a replay. Call this after `add_refused_by`.
     pub fn add_delegation(&mut self, internal_rule: Option<&str>, error_detail: Option<&str>) {
         self.append(RULE + 6, internal_rule.map(str::as_bytes));
         self.append(RULE + 7, error_detail.map(str::as_bytes));
+    }
+
+    /// Adds the rate limit that refused the request. Call this after `add_delegation`.
+    pub fn add_limit(&mut self, limit: &str) {
+        self.append(RULE + 8, Some(limit.as_bytes()));
+    }
+
+    /// Adds the request's tenant, after all other texts.
+    pub fn add_tenant(&mut self, tenant: &str) {
+        self.append(RULE + 9, Some(tenant.as_bytes()));
     }
 
     fn append(&mut self, index: usize, text: Option<&[u8]>) {
@@ -138,6 +152,8 @@ impl<'a> LogTextFields<'a> {
             refused_by: take(RULE + 5),
             internal_rule: take(RULE + 6),
             error_detail: take(RULE + 7),
+            limit: take(RULE + 8),
+            tenant: take(RULE + 9),
         }
     }
 }
@@ -176,6 +192,7 @@ pub(crate) fn write(
     field_value(texts.user_agent, line);
     line.extend_from_slice(b",\"referrer\":");
     field_value(texts.referrer, line);
+    write_if_present(b",\"tenant\":", texts.tenant, line);
 
     // Write the route: the rule, the target and any relays.
     line.extend_from_slice(b",\"rule\":");
@@ -185,20 +202,13 @@ pub(crate) fn write(
         Some(version) => number(version.get(), line),
         None => line.extend_from_slice(b"null"),
     }
-    if texts.internal_rule.is_some() {
-        line.extend_from_slice(b",\"internal_rule\":");
-        string(texts.internal_rule, line);
-    }
+    write_if_present(b",\"internal_rule\":", texts.internal_rule, line);
     line.extend_from_slice(b",\"target\":");
     string(texts.target, line);
 
-    let keys: [&[u8]; 3] = [b",\"relay\":", b",\"detour\":", b",\"from\":"];
-    for (key, node) in keys.into_iter().zip([texts.relay, texts.detour, texts.from]) {
-        if node.is_some() {
-            line.extend_from_slice(key);
-            string(node, line);
-        }
-    }
+    write_if_present(b",\"relay\":", texts.relay, line);
+    write_if_present(b",\"detour\":", texts.detour, line);
+    write_if_present(b",\"from\":", texts.from, line);
 
     // Write the outcome.
     line.extend_from_slice(b",\"attempts\":");
@@ -206,15 +216,16 @@ pub(crate) fn write(
     line.extend_from_slice(b",\"status\":");
     number(record.status.into(), line);
     if let Some(refusal) = record.refusal {
-        write_refusal(refusal, texts.refused_by, line);
+        write_refusal(refusal, texts, line);
     }
     write_results(record, line);
-    if texts.error_detail.is_some() {
-        line.extend_from_slice(b",\"error_detail\":");
-        string(texts.error_detail, line);
-    }
+    write_if_present(b",\"error_detail\":", texts.error_detail, line);
 
-    // Write the size and the timings, and end the line.
+    // Write the sizes and the timings, and end the line.
+    if record.received > 0 {
+        line.extend_from_slice(b",\"request_bytes\":");
+        number(record.received, line);
+    }
     line.extend_from_slice(b",\"bytes\":");
     number(record.sent, line);
     write_timings(record, line);
@@ -298,15 +309,18 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
     }
 }
 
-fn write_refusal(refusal: LoggedRefusal, by: Option<&[u8]>, line: &mut Vec<u8>) {
-    let fields = [
-        (&b",\"refusal\":"[..], Some(refusal.cause.as_str().as_bytes())),
-        (b",\"refused_by\":", by),
-        (b",\"filter\":", refusal.filter.map(str::as_bytes)),
-    ];
-    for (key, value) in fields.into_iter().filter(|(_, value)| value.is_some()) {
+fn write_refusal(refusal: LoggedRefusal, texts: &LogTextFields<'_>, line: &mut Vec<u8>) {
+    write_if_present(b",\"refusal\":", Some(refusal.cause.as_str().as_bytes()), line);
+    write_if_present(b",\"refused_by\":", texts.refused_by, line);
+    write_if_present(b",\"filter\":", refusal.filter.map(str::as_bytes), line);
+    write_if_present(b",\"limit\":", texts.limit, line);
+}
+
+#[inline]
+fn write_if_present(key: &[u8], text: Option<&[u8]>, line: &mut Vec<u8>) {
+    if text.is_some() {
         line.extend_from_slice(key);
-        string(value, line);
+        string(text, line);
     }
 }
 

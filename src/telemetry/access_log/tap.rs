@@ -22,6 +22,7 @@ pub struct TapFilter {
     pub rule: Option<String>,
     pub client: Option<Network>,
     pub host: Option<String>,
+    pub tenant: Option<String>,
     /// An inclusive range of statuses.
     pub statuses: Option<(u16, u16)>,
     /// The maximum number of lines per second.
@@ -101,7 +102,8 @@ impl TapFilter {
             let address = texts.client.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
             address.is_some_and(|address| network.contains(address))
         });
-        is_rule && is_host && is_status && is_client
+        let is_tenant = self.tenant.as_ref().is_none_or(|it| texts.tenant == Some(it.as_bytes()));
+        is_rule && is_host && is_tenant && is_status && is_client
     }
 }
 
@@ -195,6 +197,15 @@ mod tests {
         let site = TapFilter { rule: Some("office".to_owned()), ..TapFilter::default() };
         assert!(site.wants(403, &LogTextFields { refused_by: Some(b"office"), ..texts("a") }));
         assert!(!site.wants(200, &texts("a")));
+    }
+
+    #[test]
+    fn log_tap_compares_tenants_exactly() {
+        let filter = TapFilter { tenant: Some("acme".to_owned()), ..TapFilter::default() };
+        let wants = |tenant: Option<&str>| {
+            filter.wants(200, &LogTextFields { tenant: tenant.map(str::as_bytes), ..texts("a") })
+        };
+        assert_eq!([Some("acme"), Some("ACME"), None].map(wants), [true, false, false]);
     }
 
     #[test]

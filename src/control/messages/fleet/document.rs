@@ -26,7 +26,8 @@ use self::nodes::{Detour, Distance, NodeEntry, RegionEntry};
 use self::problems::ProblemEntry;
 use self::rules::RuleEntry;
 use self::traffic::{
-    Cache, Flow, History, Refusal, RegionFlow, RegionTargets, TargetEntry, TrafficStats,
+    Cache, Flow, History, Refusal, RegionFlow, RegionTargets, TargetEntry, TenantEntry,
+    TrafficStats,
 };
 use crate::messages::groups_proto::GroupRow;
 use crate::messages::purges::response::PurgeEntry;
@@ -66,6 +67,8 @@ pub struct FleetDocument {
     pub rules_total: usize,
     pub history: History,
     pub refusals: Vec<Refusal>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<TenantEntry>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<Cache>,
     pub purges: Vec<PurgeEntry>,

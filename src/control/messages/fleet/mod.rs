@@ -10,6 +10,7 @@ pub mod messages;
 pub mod outline;
 pub mod region_drain;
 pub mod selection;
+mod tenants;
 pub mod writer;
 
 mod balance;

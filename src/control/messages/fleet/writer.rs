@@ -15,7 +15,7 @@ use super::history::history;
 use super::selection::MAX_LISTED;
 use super::stats::stats;
 use super::targets::{ListedTargets, flows, region_flows, region_targets};
-use super::{cache, nodes, refusals, rules};
+use super::{cache, nodes, refusals, rules, tenants};
 
 pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let FleetFacts { overview, traffic, now, problems, position, .. } = facts;
@@ -65,6 +65,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         targets: targets.entries,
         history: history(&facts),
         refusals: refusals::reasons(&overview.refusals, seconds),
+        tenants: tenants::tenants(traffic.tenant_usage(now)),
         cache: cache::cache(traffic, now, seconds),
         cluster: facts.cluster,
         source: facts.source,

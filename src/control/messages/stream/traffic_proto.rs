@@ -156,13 +156,14 @@ pub fn encode_within(summary: &TrafficSummary, limit: usize) -> Vec<u8> {
     whole.encode_to_vec()
 }
 
-/// Cuts a quarter off each list that grows with the number of rules. Returns whether the message
-/// became smaller.
+/// Cuts a quarter off each list that grows with the number of rules or tenants. Returns whether the
+/// message became smaller.
 fn shorten(outcomes: &mut proto::OutcomeSummary) -> bool {
     let before = outcomes.encoded_len();
     outcomes.more_rules.truncate(outcomes.more_rules.len() * 3 / 4);
     outcomes.more_refusals.truncate(outcomes.more_refusals.len() * 3 / 4);
     outcomes.other_attempts.truncate(outcomes.other_attempts.len() * 3 / 4);
+    outcomes.tenants.truncate(outcomes.tenants.len() * 3 / 4);
     outcomes.rules.truncate(MAX_LISTED.max(outcomes.rules.len() * 3 / 4));
     outcomes.encoded_len() < before
 }

@@ -33,7 +33,7 @@ const FILES: &[(&str, &str)] = files! {
     "pages/problems.js" "pages/remedy.js" "pages/sample.js"
     "pages/node.js" "pages/nodes.js" "pages/overview.js" "pages/refusals.js" "pages/regions.js"
     "pages/relays.js" "pages/rollouts.js" "pages/rule.js" "pages/rules.js" "pages/sources.js"
-    "pages/steps.js" "pages/target.js" "pages/targets.js" "pages/traffic.js"
+    "pages/steps.js" "pages/target.js" "pages/targets.js" "pages/tenants.js" "pages/traffic.js"
 };
 
 /// The content of a file of the dashboard.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use tradewind_model::reports::fault_locations::Dimension;
 use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::text::suggested_command::SuggestedCommand;
 
 use super::{MASSIVE_SHARE, RuleIncident, slowest};
 use crate::detector::Incident;
@@ -179,9 +180,15 @@ impl RuleIncident<'_> {
         let has_5xx = self.symptom == Symptom::Failed
             && !self.is_passed
             && self.status(self.watch.failed_with) >= 500;
-        let mut tap = format!("tradewind tap --rule {}", self.id);
-        tap.extend(has_5xx.then_some(" --status 5xx"));
-        tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));
+        let options = [
+            ("--status", has_5xx.then_some("5xx")),
+            ("--tenant", self.location.value(Dimension::Tenant)),
+            ("--node", self.location.value(Dimension::Node)),
+        ];
+        let mut tap = SuggestedCommand::new("tap").option("--rule", self.id);
+        for (flag, value) in options.into_iter().filter_map(|(flag, it)| Some((flag, it?))) {
+            tap = tap.option(flag, value);
+        }
 
         let is_answered =
             matches!(self.symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
@@ -203,6 +210,6 @@ impl RuleIncident<'_> {
                 _ => "to see their targets and paths".to_owned(),
             };
 
-        NextStep::advise(&advice, tap)
+        NextStep::advise(&advice, tap.to_string())
     }
 }

@@ -21,6 +21,9 @@ pub(crate) struct TapArguments {
     /// Show only requests for this host
     #[arg(long)]
     host: Option<String>,
+    /// Show only requests of this tenant
+    #[arg(long)]
+    tenant: Option<String>,
     /// Show only requests from this client address or network, such as 203.0.113.7 or 10.0.0.0/8
     #[arg(long = "client", value_name = "ADDRESS", value_parser = network)]
     client_network: Option<Network>,
@@ -81,6 +84,7 @@ fn request_path(arguments: &TapArguments, node_count: usize) -> String {
     let filters = [
         ("rule", &arguments.rule),
         ("host", &arguments.host),
+        ("tenant", &arguments.tenant),
         ("client", &client),
         ("status", &arguments.status),
     ];
@@ -123,12 +127,13 @@ fn line(request: &Value) -> String {
     let target = target(request).unwrap_or_default();
     let cache = request["cache"].as_str().map(|it| format!("[cache {it}] ")).unwrap_or_default();
     let port = request["port"].as_str().map(|it| format!("[port {it}] ")).unwrap_or_default();
+    let tenant = request["tenant"].as_str().map(|it| format!("[tenant {it}] ")).unwrap_or_default();
     let internal =
         request["internal_rule"].as_str().map(|it| format!("> {it} ")).unwrap_or_default();
     let replay = if request["replays"].is_u64() { "[replayed] " } else { "" };
 
     let text = format!(
-        "{time} {node} {status} {ms:.0} ms {rule} {internal}{replay}{port}{target}{cause}{cache}{method} {host}{path}"
+        "{time} {node} {status} {ms:.0} ms {rule} {internal}{replay}{tenant}{port}{target}{cause}{cache}{method} {host}{path}"
     );
     one_line(&text).into_owned()
 }
@@ -158,7 +163,7 @@ fn refusal(request: &Value) -> Option<String> {
         (None, Some(id)) => format!(" by {id}"),
         (_, None) => String::new(),
     };
-    let detail = match request["auth_failure"].as_str() {
+    let detail = match request["auth_failure"].as_str().or(request["limit"].as_str()) {
         Some(reason) => format!(": {reason}"),
         None if request["filter"].is_string() => String::new(),
         None => format!(": {cause}"),

@@ -25,17 +25,21 @@ pub(crate) struct TopArguments {
     /// Show only this rule's requests and targets
     #[arg(long, add = completion::rules())]
     rule: Option<String>,
+    /// Show the heaviest tenants of the last minute
+    #[arg(long, conflicts_with = "rule")]
+    tenants: bool,
     #[command(flatten)]
     client: ClientArguments,
 }
 
 /// Shows the traffic until Ctrl-C. Prints it only once if the output is not a terminal.
 pub(crate) async fn run(
-    TopArguments { rule, client }: &TopArguments,
+    TopArguments { rule, tenants, client }: &TopArguments,
 ) -> Result<(), CommandFailure> {
     let source = DocumentSource::connect(client, "top").await?;
     let format = client.fleet.output;
     let screen = output::terminal();
+    let text = if *tenants { tenant_text } else { text };
 
     loop {
         let mut json = source.read(&FleetSelection::default()).await?;
@@ -103,7 +107,8 @@ fn first_lines(text: &str, (columns, rows): (u16, u16)) -> String {
     lines.map(cut).collect::<Vec<_>>().join("\n")
 }
 
-fn text(document: &FleetDocument) -> String {
+/// The totals and the worst problems, with which every view begins.
+fn head(document: &FleetDocument) -> String {
     let mut text = traffic_summary(&document.traffic);
 
     if let Some(why) = &document.detached {
@@ -112,6 +117,43 @@ fn text(document: &FleetDocument) -> String {
     for problem in document.problems.iter().filter(|it| it.part_of.is_none()).take(MAX_PROBLEMS) {
         text.push_str(&format!("\n{}: {}", problem.severity, one_line(&problem.text)));
     }
+    text
+}
+
+fn tenant_text(document: &FleetDocument) -> String {
+    let mut text = head(document);
+    if document.tenants.is_empty() {
+        return text
+            + "\n\nno request of the last minute had a tenant; the filter `tenant` names one";
+    }
+
+    let kilobytes = |bytes: u64| format!("{} kB", number(Some(bytes as f64 / 1e3)));
+    let rows = document.tenants.iter().map(|tenant| {
+        vec![
+            tenant.name.as_deref().unwrap_or("(others)").to_owned(),
+            format!("{} s", number(Some(tenant.target_time_ms as f64 / 1e3))),
+            tenant.requests.to_string(),
+            tenant.failed.to_string(),
+            tenant.refused.to_string(),
+            kilobytes(tenant.received_bytes),
+            kilobytes(tenant.sent_bytes),
+        ]
+    });
+    let heading = [
+        "TENANT (LAST MINUTE)",
+        "TARGET TIME",
+        "REQUESTS",
+        "FAILED",
+        "REFUSED",
+        "RECEIVED",
+        "SENT",
+    ];
+    append(&mut text, &heading, rows.collect());
+    text
+}
+
+fn text(document: &FleetDocument) -> String {
+    let mut text = head(document);
 
     let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99", "ABANDONED"];
     append(&mut text, &heading, region_rows(document));

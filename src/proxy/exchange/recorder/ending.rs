@@ -10,6 +10,8 @@ use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::rule_counts::RuleCounter;
+use tradewind_telemetry::access_log::LogSender;
+use tradewind_telemetry::access_log::line::LineTexts;
 use tradewind_telemetry::counters::tunnel::TunnelBytes;
 use tradewind_telemetry::counters::tunnel_clients::TunnelClient;
 use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord};
@@ -133,6 +135,7 @@ impl RequestRecorder {
             target: upstream.map(|it| String::from(&*it.known.text)),
             replica: upstream.and_then(Upstream::replica),
             filter: record.refusal.and_then(|refusal| refusal.filter).or(sample.filter),
+            tenant: self.tenant().cloned(),
             status: record.status,
             symptom: self.symptom(record),
             latency: record.responded.filter(|_| record.received < MIN_UPLOAD_BYTES),
@@ -141,7 +144,7 @@ impl RequestRecorder {
     }
 
     #[inline]
-    fn symptom(&self, record: &RequestRecord) -> Option<Symptom> {
+    pub(super) fn symptom(&self, record: &RequestRecord) -> Option<Symptom> {
         let forwards = || self.route.get().is_some_and(|route| route.forwards());
         outcome::symptom(record, &self.method, forwards)
     }
@@ -243,9 +246,7 @@ impl RequestRecorder {
         }
 
         // Count the request's duration and outcome.
-        let relay = self.relay.take();
-        let from = self.from.get();
-        if from.is_none() {
+        if self.from.get().is_none() {
             tally.duration.observe(record.duration);
             self.judge(record);
         }
@@ -253,43 +254,28 @@ impl RequestRecorder {
             tally.overhead.observe(overhead);
         }
 
-        // Write the access log line.
-        let mut rule = self.route.get().map(|route| route.id.as_str());
-        let mut internal_rule = None;
-        if record.is_delegated {
-            internal_rule = rule;
-            rule = self.route.get().map(|route| route.matched().id.as_str());
-        }
-        if let (Some(access_log), Some(mut texts)) = (access_log, self.texts.take()) {
-            let target = target(self.route.get(), record.attempts, self.target.get());
-            texts.add_route(rule.map(str::as_bytes), target.map(|target| target.text.as_bytes()));
-
-            let detour = relay.as_ref().and_then(|it| Some(it.through.as_ref()?.node.as_bytes()));
-            let relay = relay.as_ref().map(|relay| relay.node.as_bytes());
-            texts.add_nodes(relay, from.map(|node| node.as_bytes()), detour);
-            if let Some(id) = self.refused_by.take() {
-                texts.add_refused_by(id.as_str().as_bytes());
-            }
-            if record.is_delegated || record.error.is_some() {
-                texts.add_delegation(internal_rule, self.error_detail.get().map(|it| &**it));
-            }
-
-            let replica = target.and_then(|target| target.endpoint.ip());
-            access_log.send(&RequestRecord { replica, ..*record }, texts);
+        if let Some(tenant) = self.tenant() {
+            self.count_usage(tenant, record);
         }
 
+        // Write the access log line and the trace.
+        let matched = self.route.get().map(|route| route.matched());
+        if let (Some(access_log), Some(texts)) = (access_log, self.texts.take()) {
+            self.log(access_log, record, texts);
+        }
         if let Some(trace) = self.trace.get() {
             let has_failed = self.symptom(record) == Some(Symptom::Failed);
             trace.finish(
                 self.method.as_str(),
-                self.route.get().map(|it| it.matched()),
+                matched,
+                self.tenant().map(|it| &**it),
                 record,
                 has_failed,
             );
         }
 
         tracing::debug!(
-            rule,
+            rule = matched.map(|route| route.id.as_str()),
             version = record.rule_version.map(|version| version.get()),
             method = self.method.as_str(),
             status = record.status,
@@ -301,6 +287,37 @@ impl RequestRecorder {
         );
         #[cfg(test)]
         let _ = self.worker.records.send(*record);
+    }
+
+    /// Completes the texts of the request's line, in the order that `LineTexts` requires.
+    #[inline]
+    fn log(&self, access_log: &LogSender, record: &RequestRecord, mut texts: Box<LineTexts>) {
+        let route = self.route.get();
+        let target = target(route, record.attempts, self.target.get());
+        let rule = route.map(|route| route.matched().id.as_str().as_bytes());
+        texts.add_route(rule, target.map(|target| target.text.as_bytes()));
+
+        let relay = self.relay.take();
+        let detour = relay.as_ref().and_then(|it| Some(it.through.as_ref()?.node.as_bytes()));
+        let relay = relay.as_ref().map(|relay| relay.node.as_bytes());
+        texts.add_nodes(relay, self.from.get().map(|node| node.as_bytes()), detour);
+
+        if let Some(id) = self.refused_by.take() {
+            texts.add_refused_by(id.as_str().as_bytes());
+        }
+        if record.is_delegated || record.error.is_some() {
+            let internal_rule = route.filter(|_| record.is_delegated).map(|it| it.id.as_str());
+            texts.add_delegation(internal_rule, self.error_detail.get().map(|it| &**it));
+        }
+        if let Some(limit) = self.limit.get() {
+            texts.add_limit(limit);
+        }
+        if let Some(tenant) = self.tenant() {
+            texts.add_tenant(tenant);
+        }
+
+        let replica = target.and_then(|target| target.endpoint.ip());
+        access_log.send(&RequestRecord { replica, ..*record }, texts);
     }
 }
 

@@ -37,7 +37,9 @@ pub(super) async fn check(
     let claims = claims.map_err(|reason| refuse(reason, exchange))?;
 
     let needs_items = exchange.filters().is_some_and(|filters| {
-        filters.delegation.is_some() || filters.limits.all().any(ActiveLimit::needs_identity)
+        filters.delegation.is_some()
+            || !filters.tenant.is_empty()
+            || filters.limits.all().any(ActiveLimit::needs_identity)
     });
 
     let mut identity = Identity::new();

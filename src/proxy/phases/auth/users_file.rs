@@ -2,7 +2,7 @@
 
 use tradewind_model::login::User;
 use tradewind_model::text::file_text;
-use tradewind_rules::filters::kinds::hash_cost::{HashCost, HashKind};
+use tradewind_rules::filters::kinds::passwords::hash_cost::{HashCost, HashKind};
 use tradewind_rules::filters::kinds::passwords::read_line;
 
 /// Parses an `htpasswd` file. Returns its users, and an error message for each invalid line.

@@ -2,31 +2,17 @@
 
 use std::sync::Arc;
 
-use http::header::{HeaderName, HeaderValue};
-use tradewind_rules::documents::explanation::StepResult;
-use tradewind_rules::filters::delegation::{Delegation, DispatchKey, Trigger};
-use tradewind_rules::filters::{ReceivedRequest, TemplateHeaders};
+use tradewind_rules::filters::delegation::{Delegation, Trigger};
+use tradewind_rules::filters::request_key::HeaderKey;
 
 use super::explanation::{ExplainedStep, RequestVerdict, Trace};
+use super::identity::{AssumedIdentity, assume};
 use super::routed::RoutedRequest;
 use crate::phases::delegation::{NO_INTERNAL_RULE, cell_of};
 use crate::routes::active::ActiveRoute;
 
 /// The most internal rules that one step lists.
 const MAX_LISTED: usize = 8;
-
-/// The identity that the user has asked `explain` to assume, by passing its header.
-struct AssumedIdentity(Vec<(HeaderName, HeaderValue)>);
-
-impl TemplateHeaders for AssumedIdentity {
-    fn first(&self, _: &str) -> &[u8] {
-        &[]
-    }
-
-    fn identity(&self) -> &[(HeaderName, HeaderValue)] {
-        &self.0
-    }
-}
 
 /// Returns the route of the request's cell, if the request is dispatched.
 pub(super) fn prepare(
@@ -52,37 +38,19 @@ pub(super) fn prepare(
 fn dispatch(
     request: &RoutedRequest<'_>,
     settings: &Delegation,
-    key: &DispatchKey,
+    key: &HeaderKey,
     trace: &mut Trace,
 ) -> Result<Option<Arc<ActiveRoute>>, Box<RequestVerdict>> {
     let step = |text: String| ExplainedStep::new("dispatch", Some(request.route), text);
     let key = &request.filters().effective_key(key);
     let name = key.header();
-    let values = request.parts.headers.get_all(name).iter();
-    let assumed = AssumedIdentity(values.map(|value| (name.clone(), value.clone())).collect());
-    let received = ReceivedRequest {
-        parts: request.parts,
-        client: &HeaderValue::from_static(""),
-        scheme: request.url.scheme,
-        input: &request.input,
-        template_headers: &assumed,
-    };
+    let assumed = AssumedIdentity::of(request, key);
+    let received = assumed.received(request);
 
     // `explain` verifies no credentials, so the user has to state the identity.
     let value = key.value(&received).ok().flatten();
     let value = value.as_deref().map(String::from_utf8_lossy);
-    let mut result = StepResult::Passes;
-    if let DispatchKey::Identity(_) = key {
-        result = StepResult::Depends;
-        trace.assume(match &value {
-            Some(value) => format!("authentication sets {name} to `{value}`"),
-            None => format!("authentication does not set {name} to a single value"),
-        });
-        trace.notes.push(format!(
-            "`explain` takes the header {name} as the value that authentication sets; nodes ignore \
-             the value that a client sends"
-        ));
-    }
+    let result = assume(key, value.as_deref(), trace);
 
     let rules = listed(settings).unwrap_or_default();
     let cell = cell_of(request.route, settings, key, &received).map_err(|failure| {

@@ -17,6 +17,7 @@ mod delegation;
 pub mod described_request;
 pub mod explanation;
 mod forwarding;
+mod identity;
 pub mod json;
 pub mod localities;
 mod parents;
@@ -25,6 +26,7 @@ pub mod request;
 mod response;
 mod routed;
 pub mod targets;
+mod tenant;
 mod walk;
 
 pub use routed::ExplainingNode;

@@ -117,7 +117,7 @@ pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
         // Look up whether the client would have to wait, which only a node knows.
         let limit = filter.does;
         let rate = request.described(filter.source).text;
-        let client = limit.client(&received);
+        let client = limit.client(&received, None);
         let wait = request.node.and_then(|node| node.limiter.wait_of(limit, &client, &node.clock));
         let Some(wait) = wait else {
             let text = format!("counts towards a rate limit of {rate}");

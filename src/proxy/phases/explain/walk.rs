@@ -22,7 +22,7 @@ use super::explanation::{ExplainedStep, Explanation, Flow, RequestVerdict, TARGE
 use super::request::{match_input, port_of, url_of};
 use super::routed::{ExplainingNode, RoutedRequest};
 use super::targets::{self, ExplainedTarget};
-use super::{cache, delegation, forwarding, protection, response};
+use super::{cache, delegation, forwarding, protection, response, tenant};
 use crate::exchange::url::RequestUrl;
 use crate::phases::acme::is_for_passed_host;
 use crate::phases::{admission, local, purge, redirect, route};
@@ -293,6 +293,7 @@ fn admit(
     request: &RoutedRequest<'_>,
     trace: &mut Trace,
 ) -> Result<Option<Arc<ActiveRoute>>, Box<RequestVerdict>> {
+    // Phase: tenant::note
     // Phase: passthrough::check
     protection::check_passthrough(request, trace)?;
 
@@ -309,6 +310,9 @@ fn admit(
 
     // Phase: auth::authenticate
     protection::authenticate(request, trace)?;
+
+    // Phase: tenant::identify
+    tenant::identify(request, trace)?;
 
     // Phase: rate_limit::count_identity
     protection::describe_identity_limits(request, trace);

@@ -6,7 +6,7 @@ use tradewind_model::reports::clients::ClientSample;
 use tradewind_model::rule::rate_limit::RateLimit;
 use tradewind_rules::filters::{ActiveFilters, ActiveLimit};
 
-use super::limiter::RateLimiter;
+use super::limiter::{RateLimiter, ReachedLimit};
 use crate::exchange::Exchange;
 use crate::phases::refusal;
 use crate::transport::failure::{Quota, RequestFailure};
@@ -46,7 +46,7 @@ fn charge(
         limits.filter(|it| it.needs_identity() == is_authenticated && !it.exempts(&request));
     let mut key = None;
     let clients = limits.map(|limit| {
-        let client = limit.client(&request);
+        let client = limit.client(&request, exchange.recorder.tenant().map(|it| &**it));
         key.get_or_insert_with(|| client.key_hash());
         (limit, client)
     });
@@ -57,9 +57,9 @@ fn charge(
         route.payload.stats.counters.limited_clients().insert(entry);
     }
 
-    admitted.map_err(|(refusing, wait)| {
-        refusal::record_rate_limit(exchange, &refusing.rule);
-        RequestFailure::Limited(quota(refusing.limit, wait))
+    admitted.map_err(|ReachedLimit { limit, client, wait }| {
+        refusal::record_rate_limit(exchange, limit, &client);
+        RequestFailure::Limited(quota(limit.limit, wait))
     })
 }
 

@@ -31,6 +31,14 @@ pub struct RateLimiter {
     pub dropped: AtomicU64,
 }
 
+/// A limit that refuses a request.
+pub(crate) struct ReachedLimit<'l> {
+    pub(crate) limit: &'l ActiveLimit,
+    /// The client's name, as reports show it.
+    pub(crate) client: String,
+    pub(crate) wait: Duration,
+}
+
 /// The check of one request against one rate limit.
 struct LimitCharge<'l> {
     limit: &'l ActiveLimit,
@@ -54,7 +62,7 @@ impl RateLimiter {
         &self,
         limits: impl Iterator<Item = (&'l ActiveLimit, LimitClient)>,
         clock: &Clock,
-    ) -> Result<(), (&'l ActiveLimit, Duration)> {
+    ) -> Result<(), ReachedLimit<'l>> {
         let now = clock.now();
         let mut charges = limits.map(|(limit, client)| {
             let inherited = self.inherited(limit, &client, clock, now);
@@ -75,15 +83,16 @@ impl RateLimiter {
         &self,
         charge: &LimitCharge<'l>,
         now: Moment,
-    ) -> Result<(), (&'l ActiveLimit, Duration)> {
+    ) -> Result<(), ReachedLimit<'l>> {
         let limit = charge.limit;
         let id = charge.buckets.own;
         let taken =
             self.bucket(charge, id, &mut self.buckets.shard(id), now).take(&limit.limit, now);
         let Err(wait) = taken else { return Ok(()) };
 
-        self.count_refusal(charge);
-        if limit.is_dry_run { Ok(()) } else { Err((limit, wait)) }
+        let client = limit.reported(&charge.client);
+        self.refusals().count(limit, &client);
+        if limit.is_dry_run { Ok(()) } else { Err(ReachedLimit { limit, client, wait }) }
     }
 
     /// Admits a request that has several buckets, which are locked together.
@@ -91,7 +100,7 @@ impl RateLimiter {
         &self,
         mut charges: Vec<LimitCharge<'l>>,
         now: Moment,
-    ) -> Result<(), (&'l ActiveLimit, Duration)> {
+    ) -> Result<(), ReachedLimit<'l>> {
         // Check all limits before charging any.
         let mut locked = self.buckets.lock(charges.iter().flat_map(|it| all_ids(it.buckets)));
         for charge in &mut charges {
@@ -108,7 +117,7 @@ impl RateLimiter {
 
         // Charge the request unless an enforced limit refuses it.
         let enforced = charges.iter().filter(|charge| !charge.limit.is_dry_run);
-        let refusing = enforced.filter_map(|charge| Some((charge.limit, charge.wait?)));
+        let refusing = enforced.filter_map(|charge| Some((charge, charge.wait?)));
         let refusal = refusing.max_by_key(|(_, wait)| *wait);
         if refusal.is_none() {
             for charge in charges.iter().filter(|charge| charge.wait.is_none()) {
@@ -121,15 +130,12 @@ impl RateLimiter {
         let mut refused: Vec<_> = charges.iter().filter(|charge| charge.wait.is_some()).collect();
         refused.dedup_by_key(|charge| (&charge.limit.rule, charge.limit.is_dry_run));
         for charge in refused {
-            self.count_refusal(charge);
+            let client = charge.limit.reported(&charge.client);
+            self.refusals().count(charge.limit, &client);
         }
 
-        refusal.map_or(Ok(()), Err)
-    }
-
-    fn count_refusal(&self, charge: &LimitCharge<'_>) {
-        let client = charge.limit.reported(&charge.client);
-        self.refusals().count(charge.limit, client);
+        let Some((LimitCharge { limit, client, .. }, wait)) = refusal else { return Ok(()) };
+        Err(ReachedLimit { limit, client: limit.reported(client), wait })
     }
 
     /// How long a client has to wait if it has reached a limit. Changes no bucket and counts nothing.

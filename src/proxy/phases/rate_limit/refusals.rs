@@ -18,7 +18,7 @@ pub(super) struct LimitRefusals {
 
 impl LimitRefusals {
     /// Counts a refused request. `client` is the client's name as reports show it.
-    pub(super) fn count(&mut self, limit: &ActiveLimit, client: String) {
+    pub(super) fn count(&mut self, limit: &ActiveLimit, client: &str) {
         let mut series = (Some(limit.rule.clone()), limit.is_dry_run);
         if self.rules.len() >= SERIES_MAX && !self.rules.contains_key(&series) {
             series.0 = None;
@@ -36,7 +36,7 @@ impl LimitRefusals {
         let new = RefusedClient {
             rule: limit.rule.clone(),
             limit: limit.rate.clone(),
-            client,
+            client: client.to_owned(),
             requests: 1,
             is_dry_run: limit.is_dry_run,
         };

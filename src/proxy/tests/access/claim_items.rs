@@ -14,7 +14,7 @@ use crate::tests::downstream::passthrough::rule;
 use crate::tests::test_proxy::{Origin, field, ok};
 
 /// Starts a proxy whose rule has `filters`, and whose site copies these claims from a token.
-fn start(copied: &Value, filters: &[Value]) -> AuthProxy {
+pub(super) fn start(copied: &Value, filters: &[Value]) -> AuthProxy {
     let mut proxy = AuthProxy::start(filters);
     let mut sources = proxy.inner.state.auth_sources().subscribe();
     proxy.set_site(&[json!({ "jwt": {

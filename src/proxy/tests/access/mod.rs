@@ -15,3 +15,4 @@ mod protection;
 mod rate_limits;
 mod remembered_tokens;
 mod spellings;
+mod tenants;

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 use tradewind_rules::documents::document::{read_file, rules_from_yaml_or_json};
-use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
+use tradewind_rules::filters::kinds::passwords::hash_cost::MAX_PASSWORD_BYTES;
 use tradewind_rules::syntax::read_state::ReadState;
 
 use super::auth_proxy::{AuthProxy, basic_auth, protected};

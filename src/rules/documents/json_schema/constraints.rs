@@ -40,7 +40,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         }),
         "Pool" => json!({ "required": ["name"] }),
         "Filter" => one_of(&filters::names().collect::<Vec<&str>>()),
-        "PathMatch" | "RateLimitKey" | "HashKey" | "TargetTls" | "DispatchKey" => {
+        "PathMatch" | "RateLimitKey" | "HashKey" | "TargetTls" | "DispatchKey" | "Tenant" => {
             one_of(&message.keys())
         }
         "Health" => {
@@ -133,6 +133,7 @@ pub(super) fn of_value(message: &MessageType, field: &FieldDescriptor) -> Option
         }),
         ("ErrorPage", "statuses") => error_status_or(&["4xx", "5xx"]),
         ("HashKey", "clientIp")
+        | ("Tenant", "host")
         | ("ActiveHealth", "tcp")
         | ("Redirect", "keepPort")
         | ("TargetTls", "insecureSkipVerify") => json!({ "const": true }),

@@ -58,6 +58,7 @@ fn read_after_authentication(filter: &proto::Filter) -> Vec<(&'static str, &str)
         found.extend(limit.key.iter().map(|key| ("rateLimit/key", key.identity.as_str())));
         found.extend(limit.only_for.keys().map(|name| ("rateLimit/onlyFor", name.as_str())));
     }
+    found.extend(filter.tenant.iter().map(|tenant| ("tenant", tenant.identity.as_str())));
     let by = filter.dispatch.iter().flat_map(|dispatch| &dispatch.by);
     found.extend(by.map(|by| ("dispatch/by", by.identity.as_str())));
 

@@ -6,8 +6,9 @@ use tradewind_model::rule::Filter;
 use tradewind_model::text::plural::plural;
 
 use crate::filters::active::Activation;
-use crate::filters::auth::{header, non_blank_text};
-use crate::filters::delegation::{Delegation, DispatchKey, Trigger};
+use crate::filters::auth::non_blank_text;
+use crate::filters::delegation::{Delegation, Trigger};
+use crate::filters::request_key::HeaderKey;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
 };
@@ -37,12 +38,7 @@ fn read(
     settings.require("by", findings);
     let key = settings.section("by", findings).and_then(|mut by| {
         let field = by.choice(&["identity", "header"], findings)?;
-        let name = by.read(field, header, findings)?.parse().ok()?;
-        Some(if field == "identity" {
-            DispatchKey::Identity(name)
-        } else {
-            DispatchKey::Header(name)
-        })
+        HeaderKey::read(&mut by, field, findings)
     });
 
     if settings.tree("rules").is_none_or(|rules| *rules == Tree::Map(Vec::new())) {
@@ -64,10 +60,7 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
 
 fn describe(filter: &Filter) -> Option<String> {
     let settings = filter.settings::<Delegation>()?;
-    let key = match settings.dispatch_key()? {
-        DispatchKey::Identity(name) => format!("the authenticated {name}"),
-        DispatchKey::Header(name) => format!("the header {name}"),
-    };
+    let key = settings.dispatch_key()?;
     Some(format!(
         "selects an internal rule by {key}, from {}",
         plural(settings.rules.len(), "value")

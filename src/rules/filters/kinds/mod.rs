@@ -24,9 +24,9 @@ pub(super) mod response_headers;
 pub mod rewrite;
 pub mod target_tls;
 pub mod tcp;
+pub(super) mod tenant;
 
 pub(crate) mod authorities;
-pub mod hash_cost;
 pub(super) mod header_edits;
 pub mod passwords;
 mod url_templates;
@@ -43,6 +43,7 @@ pub static KINDS: &[FilterKind] = &[
     basic_auth::KIND,
     forward_auth::KIND,
     jwt::KIND,
+    tenant::KIND,
     dispatch::KIND,
     replay::KIND,
     rewrite::KIND,

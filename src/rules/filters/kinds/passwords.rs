@@ -3,6 +3,8 @@
 //! The supported hashes are bcrypt, Apache's MD5 (`$apr1$`), and SHA-256 and SHA-512 crypt. A check
 //! takes from a millisecond to a second, so it must never run on a traffic thread.
 
+pub mod hash_cost;
+
 use std::borrow::Cow;
 use std::hint::black_box;
 
@@ -12,7 +14,7 @@ use md5::{Digest, Md5};
 use sha_crypt::{Params, PasswordVerifier, ShaCrypt, password_hash};
 use tradewind_model::login::User;
 
-use super::hash_cost::{HashCost, HashKind, MAX_BCRYPT_COST, MAX_SHA_ROUNDS};
+use self::hash_cost::{HashCost, HashKind, MAX_BCRYPT_COST, MAX_SHA_ROUNDS};
 use crate::syntax::hidden::HIDDEN;
 use crate::syntax::problems::{InvalidValue, quoted};
 use crate::syntax::section::Normal;

@@ -220,6 +220,22 @@ pub struct Refusal {
     pub requests_per_second: f64,
 }
 
+/// The requests of a tenant that have ended in about the last minute. The counts are lower bounds.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TenantEntry {
+    /// Absent in the last entry, which sums up all other tenants.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    pub requests: u64,
+    pub failed: u64,
+    pub refused: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    /// How long the requests were open at targets.
+    pub target_time_ms: u64,
+}
+
 /// Cache size and request stats across all nodes.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]

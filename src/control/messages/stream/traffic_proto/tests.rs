@@ -30,6 +30,7 @@ use tradewind_model::reports::rule_counts::RuleCounts;
 use tradewind_model::reports::summary::{
     BalanceChange, NodeDetails, RolloutStats, RuleSummary, TrafficSummary,
 };
+use tradewind_model::reports::tenants::{TenantTable, TenantUsage};
 use tradewind_model::reports::traffic::{
     Attempts, RefusedClient, RequestStats, Requests, RuleTraffic, TargetCondition, TargetTraffic,
 };
@@ -188,8 +189,19 @@ fn full_connections() -> Connections {
     }
 }
 
+fn tenants() -> TenantTable {
+    let target_time = Duration::from_micros(7);
+    let usage =
+        TenantUsage { requests: 9, failed: 2, refused: 3, received: 4, sent: 5, target_time };
+    let mut tenants = TenantTable::default();
+    tenants.add("Müller & Söhne", &usage);
+    tenants.others.requests = 6;
+    tenants
+}
+
 fn full_details() -> NodeDetails {
     NodeDetails {
+        tenants: tenants(),
         has_waiting_rules: true,
         lacks_cpu: true,
         clients: vec![7, 1 << 23],

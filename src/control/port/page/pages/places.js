@@ -60,7 +60,7 @@ export function traitTable({ traits = [] }) {
     { title: "paths", cell: (row) => name(values("path")(row) || "none stands out") },
     { title: "servers", cell: values("replica", "target") },
     { title: "filter", cell: values("filter") },
-    { title: "clients", cell: values("network") },
+    { title: "clients", cell: values("tenant", "network") },
   ], [...Map.groupBy(traits, (it) => it.outcome)], { key: ([outcome]) => outcome });
 }
 

@@ -6,6 +6,7 @@ import { section } from "../base/tables.js";
 import { chart, chartSpan } from "../graphics/chart.js";
 import { matrix } from "../graphics/matrix.js";
 import { refusals } from "./refusals.js";
+import { tenantTable } from "./tenants.js";
 
 export function trafficPage(fleet, ui) {
   const span = chartSpan(fleet.history);
@@ -16,5 +17,6 @@ export function trafficPage(fleet, ui) {
     chart(fleet.history, fleet.changes ?? [], ui),
     section("Where traffic goes", matrix(fleet, ui)),
     section("Refused by the proxy", refusals(fleet.refusals, fleet)),
+    section("Heaviest tenants of the last minute", tenantTable(fleet)),
   ];
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tradewind_model::login::User;
 use tradewind_model::moment::Moment;
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
+use tradewind_rules::filters::kinds::passwords::hash_cost::MAX_PASSWORD_BYTES;
 
 use super::equal_time;
 use super::pool::{HashPool, PasswordCheck, Requester};

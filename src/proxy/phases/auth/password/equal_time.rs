@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_rules::filters::kinds::hash_cost::{HashCost, HashKind, MIN_SHA_ROUNDS};
 use tradewind_rules::filters::kinds::passwords;
+use tradewind_rules::filters::kinds::passwords::hash_cost::{HashCost, HashKind, MIN_SHA_ROUNDS};
 
 /// Whether this is the password for `hash`, which is `None` for an unknown user. `list` has the
 /// hashes of all users.
