@@ -260,6 +260,8 @@ pub struct Limits {
     pub max_in_flight: Option<u32>,
     /// The maximum size of a request body, in bytes.
     pub max_request_body: Option<u64>,
+    /// How long a request may wait while the rule's targets are at their capacity.
+    pub queue: Option<Duration>,
 }
 
 /// How much of a request or response body is buffered.

@@ -76,7 +76,7 @@ impl Pipeline {
             Ok(()) if cache::phase::is_configured(exchange) => {
                 cache::phase::serve(&self.cache, exchange).await
             }
-            // Forwarding covers `maxInFlight`, target selection, timeouts and retries.
+            // Forwarding covers the queue, `maxInFlight`, target selection, timeouts and retries.
             Ok(()) => attempts::forward(exchange).await,
             Err(reply) => local::deliver(exchange, reply),
         };
@@ -172,6 +172,7 @@ impl Pipeline {
         let failure = result.as_ref().err().copied();
         if let Some(failure) = failure {
             refusal::record_failure(exchange, failure);
+            rate_limit::report_queue_refusal(&self.limiter, exchange, failure);
         }
         let mut response = result.unwrap_or_else(|failure| error_page::render(exchange, failure));
 

@@ -46,6 +46,8 @@ pub struct RequestRecord {
     pub overhead: Option<Duration>,
     /// The time spent waiting for new connections to targets, relays and parents.
     pub connecting: Option<Duration>,
+    /// The time spent waiting in `limits.queue`.
+    pub queued: Option<Duration>,
     /// The time until a target's response head.
     pub responded: Option<Duration>,
     pub outcome: RecordedOutcome,
@@ -144,6 +146,7 @@ impl RequestRecord {
             duration: Duration::ZERO,
             overhead: None,
             connecting: None,
+            queued: None,
             responded: None,
             outcome: RecordedOutcome::Cancelled,
             hidden: None,

@@ -24,8 +24,10 @@ words! {
         Authentication = "authentication",
         /// The client has reached a rate limit.
         RateLimit = "rate_limit",
-        /// `limits.maxInFlight` is reached.
+        /// `limits.maxInFlight` is reached, or `limits.queue` has found no room.
         ConcurrencyLimit = "concurrency_limit",
+        /// `limits.queue` has found no room for a tenant that has other requests open.
+        FairShare = "fair_share",
         /// The request body is larger than allowed.
         BodyLimit = "body_limit",
         /// No rule matches the request.

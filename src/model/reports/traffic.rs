@@ -21,6 +21,11 @@ pub struct RefusedClient {
     pub is_dry_run: bool,
 }
 
+impl RefusedClient {
+    /// The `limit` of a tenant that a rule's `limits.queue` has refused.
+    pub const QUEUE: &str = "queue";
+}
+
 /// How many requests there were, and how many of them failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Requests {

@@ -19,6 +19,7 @@ words! {
         LimitRefusesMost = "limit_refuses_most",
         MostlyRefused = "mostly_refused",
         RateLimited = "rate_limited",
+        TenantRefused = "tenant_refused",
         NoResponses = "no_responses",
         TrafficStopped = "traffic_stopped",
         CacheServesStale = "cache_serves_stale",

@@ -129,7 +129,8 @@ fn judge<'a>(
     now: Moment,
 ) -> Option<Judged<'a>> {
     let subject = subject(rule, reason)?;
-    let cause = reason.cause;
+    // `refused_clients` reports the tenants that a queue refuses.
+    let cause = Some(reason.cause).filter(|it| *it != RefusalCause::FairShare)?;
     let changes = relevant_changes(versions, rule, subject, cause);
     let from = changes.first().map_or(0, |newest| effective_from(history, newest, now));
     let incident = history.incident(second(now));
@@ -485,9 +486,12 @@ fn cause_text(cause: RefusalCause) -> &'static str {
         }
         RefusalCause::Authentication => "the clients' credentials are invalid",
         RefusalCause::RateLimit => "the requests exceed the rate limit",
-        RefusalCause::ConcurrencyLimit => "they exceed its limits.maxInFlight",
+        RefusalCause::ConcurrencyLimit => "they exceed its limits.maxInFlight or limits.queue",
         RefusalCause::BodyLimit => "they exceed its limits.maxRequestBody",
-        RefusalCause::NoRule | RefusalCause::BadRequest | RefusalCause::Overload => cause.as_str(),
+        RefusalCause::FairShare
+        | RefusalCause::NoRule
+        | RefusalCause::BadRequest
+        | RefusalCause::Overload => cause.as_str(),
     }
 }
 

@@ -90,7 +90,7 @@ impl RuleHistory {
         self.steps.iter().flat_map(RefusalSecond::causes).map(|one| &one.reason).collect()
     }
 
-    /// The rule or site whose `limits.maxInFlight` refuses requests in this second.
+    /// The rule or site whose `limits.maxInFlight` or `limits.queue` refuses requests in this second.
     pub(crate) fn full_limit(&self, second: u64) -> Option<&RuleId> {
         let recent = self.steps.iter().filter(|it| it.second + MIN_SILENCE >= second);
         let mut reasons = recent.flat_map(RefusalSecond::causes).map(|refusals| &refusals.reason);

@@ -11,7 +11,7 @@ pub mod fleet_traffic;
 mod flows;
 pub mod medians;
 mod table;
-mod tenants;
+pub(crate) mod tenants;
 pub mod timelines;
 pub mod totals;
 pub mod window;

@@ -13,6 +13,7 @@ pub(crate) mod lag;
 pub(crate) mod observation;
 pub(crate) mod outcome;
 pub(super) mod parent;
+pub(super) mod queue_place;
 pub(super) mod recorder;
 pub(super) mod replaying;
 pub(super) mod reply;

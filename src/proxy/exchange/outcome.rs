@@ -82,6 +82,7 @@ pub(crate) fn symptom(
     let refusal = record.refusal.map(|refusal| refusal.cause);
     match record.status {
         0 => record.hidden.or(Some(Symptom::of_leaving(record.duration))),
+        503 if refusal == Some(RefusalCause::FairShare) => Some(Symptom::Refused),
         500.. if has_targets() || refusal == Some(RefusalCause::Overload) => Some(Symptom::Failed),
         _ if refusal.is_some() => Some(Symptom::Refused),
         400..=499 if has_targets() => Some(Symptom::Rejected),

@@ -7,6 +7,7 @@
 mod derived;
 mod ending;
 mod limits;
+mod queue;
 mod route_cell;
 mod tenant;
 
@@ -30,6 +31,7 @@ use tradewind_model::reports::fault_locations::RequestSample;
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::rule_counts::RuleCounter;
 use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
@@ -41,6 +43,7 @@ use tradewind_telemetry::request_record::{RecordedOutcome, RequestRecord, Sticky
 
 use self::route_cell::RouteCell;
 use crate::exchange::grpc;
+use crate::exchange::queue_place::QueuePlace;
 use crate::exchange::trace::RequestTrace;
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, RouteTraffic};
@@ -65,6 +68,8 @@ pub(crate) struct RequestRecorder {
     limited: Cell<bool>,
     /// The request's parts of its rule's shares, if any are counted.
     claims: Cell<Option<Box<Claims>>>,
+    /// The request's slot at its targets, if the rule has a queue.
+    slot: RefCell<Option<Box<QueuePlace>>>,
     /// The target of the last attempt, as an index into the rule's targets.
     target: Cell<usize>,
     /// Whether the request was diverted from its usual target, to test whether its URL path works
@@ -99,8 +104,8 @@ pub(crate) struct RequestRecorder {
     role: Cell<RecorderRole>,
     /// The received and the sent bytes that have already been added to the metrics.
     counted_bytes: Cell<(u64, u64)>,
-    /// A value that a phase keeps alive until the request ends.
-    pub(crate) kept: Cell<Option<Rc<dyn Any>>>,
+    /// What phases keep alive until the request ends.
+    kept: Cell<Option<Box<dyn Any>>>,
 }
 
 /// How much of an unlisted name the log and problems show.
@@ -157,6 +162,7 @@ impl RequestRecorder {
             route: RouteCell::default(),
             limited: Cell::new(false),
             claims: Cell::new(None),
+            slot: RefCell::new(None),
             target: Cell::new(0),
             is_comparison: Cell::new(false),
             record: RefCell::new(record),
@@ -176,6 +182,11 @@ impl RequestRecorder {
             role: Cell::new(RecorderRole::Whole),
             counted_bytes: Cell::new((0, 0)),
         })
+    }
+
+    /// Keeps a value alive until the request ends.
+    pub(crate) fn keep(&self, value: impl Any) {
+        self.kept.set(Some(Box::new((value, self.kept.take()))));
     }
 
     /// Records the current result of hedging the request.
@@ -293,6 +304,7 @@ impl RequestRecorder {
     /// one of its own targets, that is the matched rule again.
     pub(super) fn delegate(&self, route: Arc<ActiveRoute>) {
         self.leave_limit();
+        self.leave_queue();
         self.claims.take();
         let is_delegated = route.payload.policy.entry.is_some();
         let was_delegated =
@@ -337,6 +349,7 @@ impl RequestRecorder {
     /// Records the start of an attempt at `target`.
     pub(crate) fn attempt(&self, target: usize) {
         self.record.borrow_mut().attempts += 1;
+        self.set_placed(true);
         self.target.set(target);
         if let Some(trace) = self.trace.get() {
             trace.attempt(target, self.route.get());
@@ -378,6 +391,9 @@ impl RequestRecorder {
 
     /// Ends the current attempt's span with a response status or a failure.
     pub(crate) fn attempt_ended(&self, result: Result<u16, RequestFailure>) {
+        if result.is_err() {
+            self.set_placed(false);
+        }
         if let Some(trace) = self.trace.get() {
             trace.attempt_ended(self.target.get(), result);
         }
@@ -444,7 +460,9 @@ impl RequestRecorder {
         for site in rule.payload.policy.levels.iter().filter(|level| level.is_site) {
             // A 5xx is not a failure if the rule has no targets, because such a rule sends it on
             // purpose.
-            let has_failed = status.is_server_error() && rule.forwards()
+            let is_fair_share =
+                record.refusal.is_some_and(|it| it.cause == RefusalCause::FairShare);
+            let has_failed = status.is_server_error() && rule.forwards() && !is_fair_share
                 || record.cache.is_some_and(|cache| cache.hides_failure);
             site.stats.counters.site().count(has_failed, record.refusal.is_some());
         }
@@ -516,7 +534,10 @@ impl RequestRecorder {
     pub(crate) fn fails(&self, failure: RequestFailure) {
         self.ends(RecordedOutcome::Failed);
         self.record.borrow_mut().error = Some(failure.cause());
-        if matches!(failure, RequestFailure::NotDelegated(..) | RequestFailure::ShareUsed(_)) {
+        if let RequestFailure::NotDelegated(..)
+        | RequestFailure::ShareUsed(_)
+        | RequestFailure::QueueFull = failure
+        {
             self.error_detail.get_or_init(|| failure.detail().into());
         }
     }

@@ -74,6 +74,9 @@ pub(crate) fn failed(
     if matches!(
         failure,
         RequestFailure::RuleFull
+            | RequestFailure::ClientFull
+            | RequestFailure::QueueFull
+            | RequestFailure::FairShare
             | RequestFailure::ShareUsed(_)
             | RequestFailure::Overloaded
             | RequestFailure::Refused

@@ -26,7 +26,7 @@ use tradewind_rules::identity_items::Items;
 
 use super::client::{Client, Gateway};
 use super::forwarded;
-use super::grpc::Call;
+use super::grpc::{self, Call};
 use super::instance::Instance;
 use super::parent::ParentRequest;
 use super::recorder::RequestRecorder;
@@ -111,7 +111,7 @@ pub(crate) struct Exchange {
     pub(crate) parent: Option<Box<ParentRequest>>,
     /// How many earlier attempts of a gRPC call a server may have processed.
     pub(crate) previous_attempts: Cell<u8>,
-    /// When the request head was complete, or when the latest replay began.
+    /// When the request head was complete, or when the request was last replayed or left a queue.
     pub(crate) begun: Instant,
     /// How long to wait for the response head: the rule's timeout, or a shorter `grpc-timeout`.
     pub(crate) head_timeout: Duration,
@@ -259,7 +259,7 @@ impl Exchange {
 
     /// Copies the request for one hedged attempt. The copy keeps the request's deadlines.
     pub(crate) fn for_attempt(&self) -> Exchange {
-        self.duplicate(self.recorder.for_attempt(&self.parts))
+        Exchange { begun: self.begun, ..self.duplicate(self.recorder.for_attempt(&self.parts)) }
     }
 
     fn duplicate(&self, recorder: Rc<RequestRecorder>) -> Exchange {
@@ -310,6 +310,19 @@ impl Exchange {
             None => timeouts.request,
         };
         self.deadline = timeouts.total.map(|total| self.begun + total);
+    }
+
+    /// Starts `timeouts.request` anew after a wait in the queue, so that a target gets no request that
+    /// is about to time out. `timeouts.total` and a caller's `grpc-timeout` keep running.
+    pub(crate) fn restart_timeouts(&mut self) {
+        let now = Instant::now();
+        if self.call.is_some() {
+            grpc::shorten_timeout(&mut self.parts.headers, now - self.begun);
+            self.call = Call::of(&self.parts);
+            let left = self.call.and_then(|call| call.timeout);
+            self.head_timeout = self.head_timeout.min(left.unwrap_or(Duration::MAX));
+        }
+        self.begun = now;
     }
 
     /// Lets the targets of `route` serve the request, with that route's timeouts.
@@ -399,7 +412,7 @@ impl Exchange {
         RequestFailure::Denied(StatusCode::UNAUTHORIZED)
     }
 
-    /// When the request head was complete, or when the latest replay began.
+    /// When the request head was complete, or when the request was last replayed or left a queue.
     pub(crate) fn begun(&self) -> Instant {
         self.begun
     }

@@ -83,6 +83,11 @@ impl Shedding {
         by_count.min(self.requests_in_free_memory.load(Relaxed))
     }
 
+    /// The value of `--max-requests`.
+    pub(crate) fn most_requests(&self) -> usize {
+        self.most_requests as usize
+    }
+
     /// Whether a new request must be refused. `under_way` already includes the request. At the
     /// limit, a displaceable request or tunnel is ended to make room if possible.
     pub(crate) fn refuses(&self, under_way: &Gauge) -> bool {

@@ -17,7 +17,7 @@ use crate::forward::messages::response;
 use crate::forward::replay_response::ReplayResponse;
 use crate::forward::request_buffering::buffer_body;
 use crate::forward::sender::{GivenUp, Sender};
-use crate::forward::{hedge, plan_loop, retry, target_wait};
+use crate::forward::{hedge, plan_loop, queue, retry, target_wait};
 use crate::routes::active::ActiveRoute;
 use crate::transport::bodies::body::{BodyProgress, BodyTimeouts, RequestBody};
 use crate::transport::bodies::client_body::ClientBody;
@@ -49,10 +49,18 @@ pub(crate) async fn forward(
         now = worker.clock.now();
     }
 
-    if let Err(full) = recorder.enter_limit() {
+    let mut admitted = Ok(());
+    if let Some(limit) = route.payload.policy.limits.queue {
+        // The future is boxed because few rules have a queue.
+        admitted = Box::pin(queue::take_slot(exchange, limit, &progress)).await;
+        now = exchange.worker.clock.now();
+    }
+    if let Err(full) = admitted.and_then(|()| exchange.recorder.enter_limit()) {
+        exchange.recorder.leave_queue();
         return Err(read_unsent_body(body, exchange, full).await);
     }
 
+    let route = exchange.route.as_ref().ok_or(RequestFailure::NoRoute)?;
     let mut has_waited = false;
     let result = follow_plan(exchange, route, body, &progress, &mut has_waited, now).await;
     if has_waited {
@@ -105,8 +113,9 @@ async fn follow_plan(
         }
         Ok(response) => {
             let mut times = sender.wait_times();
-            if exchange.is_replayed() {
-                // The time before the replay is neither this target's latency nor the node's overhead.
+            if exchange.begun() != exchange.recorder.begun {
+                // The time before a replay or in the queue is neither this target's latency nor the
+                // node's overhead.
                 times.add_unavailable(exchange.begun() - exchange.recorder.begun);
             }
             if !sender.context().attempt.is_from_parents_cache() {
@@ -119,6 +128,7 @@ async fn follow_plan(
             response::for_client(sender.attempt_mut(), response, exchange)
         }
         Err(GivenUp { error, .. }) => {
+            exchange.recorder.leave_queue();
             let body = sender.take_body().ok_or(error)?;
             Err(Box::pin(read_unsent_body(body, exchange, error)).await)
         }

@@ -20,6 +20,7 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::rule::Balance;
 
 use crate::exchange::Exchange;
+use crate::exchange::queue_place::has_room;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::hedge::detached::{AttemptResult, DetachedAttempt, EndedAttempt, is_good};
 use crate::forward::plan_loop;
@@ -189,11 +190,14 @@ impl<'r> HedgeRace<'_, 'r> {
     /// because there it would only join the slow fetch.
     fn start_copy(&self, plan: &mut Plan<'_>) -> Option<DetachedAttempt> {
         let exchange = self.exchange;
-        if !plan.retries().has_any() || exchange.recorder.is_limit_reached() {
+        let TargetAttempt { worker, route, progress, .. } = *self.home;
+        if !plan.retries().has_any()
+            || exchange.recorder.is_limit_reached()
+            || !has_room(worker, route)
+        {
             return None;
         }
 
-        let TargetAttempt { worker, route, progress, .. } = *self.home;
         let target = second_target(&route.payload, exchange, self.home.index)?;
         let advance = Hedging(&route.payload.stats.selector).spend()?;
 

@@ -22,6 +22,7 @@ mod hello;
 pub(crate) mod messages;
 pub(crate) mod paths;
 mod plan_loop;
+mod queue;
 mod replay_response;
 mod request_buffering;
 mod request_writer;

@@ -24,6 +24,7 @@ use tradewind_model::moment::Moment;
 use crate::compare::{TestQuestion, Tester};
 use crate::exchange::Exchange;
 use crate::exchange::instance::Instance;
+use crate::exchange::queue_place::{MAX_WAITING, TEST_INTERVAL};
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::context::SendContext;
@@ -33,10 +34,6 @@ use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
 use crate::transport::bodies::body::BodyProgress;
 use crate::transport::failure::RequestFailure;
 
-/// The maximum number of waiting requests per rule and node: a tenth of the default
-/// `--max-requests`.
-const MAX_WAITING: u16 = 10_000;
-const TEST_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between released requests. It is shortened if releasing all requests would exceed
 /// `MAX_RELEASE_TIME`.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(5);
@@ -65,7 +62,7 @@ struct WaitQueue {
 }
 
 /// Counts a waiting request until it is dropped.
-struct WaitingGuard<'r>(&'r AtomicU16);
+pub(super) struct WaitingGuard<'r>(&'r AtomicU16);
 
 thread_local! {
     static QUEUES: RefCell<BTreeMap<QueueKey, WaitQueue>> = RefCell::default();
@@ -159,6 +156,12 @@ impl QueueKey {
 }
 
 impl<'r> WaitingGuard<'r> {
+    /// Counts a request whose queue has a limit of its own.
+    pub(super) fn count(waiting: &'r AtomicU16) -> WaitingGuard<'r> {
+        waiting.fetch_add(1, Relaxed);
+        WaitingGuard(waiting)
+    }
+
     fn below_limit(waiting: &'r AtomicU16) -> Option<WaitingGuard<'r>> {
         waiting
             .try_update(Relaxed, Relaxed, |count| (count < MAX_WAITING).then_some(count + 1))
@@ -215,7 +218,7 @@ async fn until_replica(
 }
 
 /// Awaits `available`. Returns `None` if it fails, the deadline passes, or the node needs the room.
-async fn wait_until<T>(
+pub(super) async fn wait_until<T>(
     deadline: Instant,
     exchange: &Exchange,
     progress: &BodyProgress,
@@ -294,7 +297,10 @@ async fn serve_queue(worker: Rc<Worker>, key: QueueKey, mut tester: Tester) {
 
 /// Returns the route with its rule's current targets. Returns `None` if the rule is gone, or has
 /// changed so that it might reject the request.
-fn with_present_targets(worker: &Worker, route: &ActiveRoute) -> Option<Arc<ActiveRoute>> {
+pub(super) fn with_present_targets(
+    worker: &Worker,
+    route: &ActiveRoute,
+) -> Option<Arc<ActiveRoute>> {
     let present = worker.routes.load().route(&route.id)?.clone();
     let admits_the_same = present.rule.hosts == route.rule.hosts
         && present.rule.alternatives == route.rule.alternatives

@@ -29,6 +29,7 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
         return;
     }
 
+    let rule = exchange.route.as_ref().map(|route| &route.id);
     let (cause, by) = match failure {
         RequestFailure::Denied(_) | RequestFailure::Closed => return record_denial(exchange),
         RequestFailure::PurgeDenied => {
@@ -39,10 +40,12 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
         }
         RequestFailure::NotDelegated(DelegationFault::Forbidden | DelegationFault::NotFound, _) => {
             let refusal = LoggedRefusal { cause: RefusalCause::Access, filter: Some("dispatch") };
-            return record(exchange, refusal, exchange.route.as_ref().map(|route| &route.id));
+            return record(exchange, refusal, rule);
         }
         RequestFailure::NoRoute => (RefusalCause::NoRule, None),
         RequestFailure::RuleFull => (RefusalCause::ConcurrencyLimit, full_level(exchange)),
+        RequestFailure::QueueFull => (RefusalCause::ConcurrencyLimit, rule),
+        RequestFailure::FairShare => (RefusalCause::FairShare, rule),
         RequestFailure::TooLarge => (RefusalCause::BodyLimit, level_with_body_limit(exchange)),
         RequestFailure::Overloaded | RequestFailure::ShareUsed(_) => (RefusalCause::Overload, None),
         RequestFailure::BadRequest(_)
@@ -62,7 +65,7 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: RequestFailure) {
 pub(super) fn record_rate_limit(exchange: &Exchange, limit: &ActiveLimit, client: &str) {
     let refusal = LoggedRefusal { cause: RefusalCause::RateLimit, filter: Some("rateLimit") };
     record(exchange, refusal, Some(&limit.rule));
-    exchange.recorder.limited(&limit.rate, client);
+    exchange.recorder.limited(&limit.text, client);
 }
 
 /// Records that an authentication method has refused the request with this reply. An unavailable

@@ -36,6 +36,7 @@ use crate::routes::last_error::LastError;
 use crate::routes::policy::RulePolicy;
 use crate::routes::relay_routes::TlsDigests;
 use crate::routes::steering::{RuleSteering, StickyCookie};
+use crate::transport::fair_queue::RuleQueue;
 use crate::transport::rule_shares::RuleShares;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::names::TargetName;
@@ -166,6 +167,8 @@ pub struct RuleStats {
     pub(crate) waiting: AtomicU16,
     /// What the rule holds of the node's budgets. Created on first use.
     pub(crate) shares: OnceLock<Box<RuleShares>>,
+    /// The requests that have entered `limits.queue`. Created on first use.
+    pub(crate) queue: OnceLock<Arc<RuleQueue>>,
     /// Created at the first change.
     pub(crate) changes: OnceLock<Box<Mutex<ChangeLog>>>,
 }

@@ -5,8 +5,10 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 
 use tradewind_balancer::pick::Candidate;
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::Availability;
 
-use crate::routes::active::Upstreams;
+use crate::routes::active::{ActiveRule, Upstreams};
 
 /// Reads the load of a rule's targets for one choice.
 pub(crate) struct Occupancy<'r> {
@@ -55,6 +57,15 @@ impl<'r> Occupancy<'r> {
         open
     }
 
+    /// The capacity of these targets minus their open requests. `None` if there are no targets.
+    fn free_slots(&self, targets: impl Iterator<Item = Range<usize>>) -> Option<usize> {
+        let free = targets.map(|Range { start, .. }| {
+            let capacity = self.capacities.get(start).copied().flatten();
+            i64::from(capacity.map_or(u32::MAX, NonZeroU32::get)) - i64::from(self.open(start))
+        });
+        free.reduce(i64::saturating_add).map(|sum| usize::try_from(sum).unwrap_or(0))
+    }
+
     /// Whether a request to the upstream at `index` is overflow: a target with an earlier priority
     /// or region step is up, but full.
     #[inline]
@@ -72,4 +83,22 @@ impl<'r> Occupancy<'r> {
                 && self.usage(other) >= 1.0
         })
     }
+}
+
+/// How many more requests the rule's targets can take together. There is no limit if one of them has
+/// no capacity.
+///
+/// Only the targets that are in service count. If there is none, all count, because the balancer may
+/// then use any of them.
+pub(crate) fn free_slots(rule: &ActiveRule, now: Moment) -> usize {
+    let ActiveRule { upstreams, .. } = rule;
+    let (occupancy, cells) = (Occupancy::of(upstreams), rule.cells());
+    let is_in_service = |index: usize| {
+        let availability = upstreams[index].availability(&cells, now);
+        matches!(availability, Availability::Ready | Availability::Unknown)
+    };
+
+    let used = || upstreams.by_name().filter(|replicas| upstreams[replicas.start].weight > 0);
+    let in_service = used().filter(|replicas| replicas.clone().any(is_in_service));
+    occupancy.free_slots(in_service).or_else(|| occupancy.free_slots(used())).unwrap_or(usize::MAX)
 }

@@ -195,6 +195,7 @@ impl RulePolicy {
             limits: Limits {
                 max_in_flight: own.and_then(|own| own.limits.max_in_flight),
                 max_request_body: levels.iter().find_map(|level| level.limits.max_request_body),
+                queue: own.and_then(|own| own.limits.queue),
             },
             buffering: first.buffering.clone(),
             filters,

@@ -66,6 +66,10 @@ pub enum RequestFailure {
     Overloaded,
     /// The rule's limit of concurrent requests is reached.
     RuleFull,
+    /// The rule's targets have had no room for the request, and neither has its queue.
+    QueueFull,
+    /// The same, but the request's tenant has other requests open at those targets.
+    FairShare,
     /// The rule that the request would wait for has used up its share of this budget.
     ShareUsed(NodeBudget),
     /// The client cannot be authenticated, because the users, the keys or the auth service are
@@ -79,6 +83,8 @@ pub enum RequestFailure {
     ProtectionRejected,
     /// The client has reached a rate limit of the rule.
     Limited(Quota),
+    /// The client has as many open requests as a limit with `inFlight` allows.
+    ClientFull,
     /// A filter of the rule denies the request with this status.
     Denied(StatusCode),
     /// A filter of the rule denies the request by closing the connection without a response.
@@ -157,6 +163,8 @@ impl RequestFailure {
             | RequestFailure::ProtectionRejected
             | RequestFailure::PurgeUnavailable
             | RequestFailure::RuleFull
+            | RequestFailure::QueueFull
+            | RequestFailure::FairShare
             | RequestFailure::ShareUsed(_)
             | RequestFailure::Overloaded
             | RequestFailure::Refused => StatusCode::SERVICE_UNAVAILABLE,
@@ -175,7 +183,9 @@ impl RequestFailure {
             }
             RequestFailure::SlowRequest => StatusCode::REQUEST_TIMEOUT,
             RequestFailure::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            RequestFailure::Limited(_) => StatusCode::TOO_MANY_REQUESTS,
+            RequestFailure::Limited(_) | RequestFailure::ClientFull => {
+                StatusCode::TOO_MANY_REQUESTS
+            }
             RequestFailure::Denied(status) => status,
             RequestFailure::NotDelegated(fault, _) => fault.like().status(),
             RequestFailure::PurgeDenied
@@ -230,7 +240,10 @@ impl RequestFailure {
             RequestFailure::RuleFull
             | RequestFailure::ShareUsed(_)
             | RequestFailure::Overloaded
+            | RequestFailure::QueueFull
+            | RequestFailure::FairShare
             | RequestFailure::Limited(_)
+            | RequestFailure::ClientFull
             | RequestFailure::Denied(_)
             | RequestFailure::CertificateRefused
             | RequestFailure::PurgeDenied
@@ -321,6 +334,9 @@ impl RequestFailure {
             RequestFailure::PurgeDenied => "this client is not allowed to purge the cache",
             RequestFailure::PurgeUnavailable => "failed to issue the purge; try again",
             RequestFailure::Limited(_) => "too many requests; try again later",
+            RequestFailure::ClientFull => "too many concurrent requests; try again later",
+            RequestFailure::QueueFull => "all targets are busy; try again later",
+            RequestFailure::FairShare => "the tenant has used up its share of the busy targets",
             RequestFailure::Denied(StatusCode::UNAUTHORIZED) => "valid credentials are required",
             RequestFailure::Denied(_) | RequestFailure::Closed => "the request is not allowed",
             RequestFailure::Aborted => "the request was aborted by fault injection",

@@ -7,6 +7,7 @@ pub(crate) mod cuts;
 pub(crate) mod displaceable;
 pub(crate) mod exchange_error;
 pub mod failure;
+pub(crate) mod fair_queue;
 pub(crate) mod fields;
 pub(crate) mod flow_control;
 pub(crate) mod handshake_queue;

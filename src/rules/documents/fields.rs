@@ -31,6 +31,7 @@ const TABLE: &[(&str, &str, Inheritance, WithPassthrough)] = &[
     ("retry.budget.", "percent minPerSecond window", MostSpecific, Applies),
     ("limits.", "maxRequestBody", MostSpecific, Refused),
     ("limits.", "maxInFlight", All, Applies),
+    ("limits.", "queue", Never, Refused),
     ("", "buffering site ready drain", Never, Refused),
     ("", "pool home", Never, Applies),
     ("connections.", "reuse", Never, Refused),
@@ -49,6 +50,8 @@ const NEW_FIELDS: &[(u32, &str, &str)] = &[
     (21, "filters[].jwt.", "anyIssuer"),
     (21, "health.active.", "exclusiveBy"),
     (21, "filters[].", "tenant"),
+    (21, "filters[].rateLimit.", "inFlight"),
+    (21, "limits.", "queue"),
 ];
 
 /// A field, or a combination of fields, that needs a rule format above `LOWEST_RULE_FORMAT`.

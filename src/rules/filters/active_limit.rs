@@ -50,13 +50,21 @@ impl ClientKey {
     }
 }
 
+/// What a limit allows each client.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Allowance {
+    Rate(RateLimit),
+    /// A number of concurrent requests.
+    InFlight(u32),
+}
+
 /// A rate limit of an active rule.
 #[derive(Debug)]
 pub struct ActiveLimit {
     pub rule: RuleId,
-    /// The rate as the rule writes it, such as `5/min`.
-    pub rate: String,
-    pub limit: RateLimit,
+    /// The allowance as reports show it, such as `5/min`.
+    pub text: String,
+    pub allowance: Allowance,
     /// Whether the limit applies to the whole fleet instead of to each node.
     pub is_shared: bool,
     pub is_dry_run: bool,
@@ -112,13 +120,23 @@ impl ActiveLimit {
     /// Creates a limit. `index` is its position among the limits of `rule`.
     pub(super) fn new(
         (rule, index): (RuleId, usize),
-        (rate, limit): (String, RateLimit),
+        (text, allowance): (String, Allowance),
         key: ClientKey,
         (is_shared, is_dry_run): (bool, bool),
     ) -> ActiveLimit {
-        let own = blake3::hash(format!("{rule}\n{index}\n{rate}\n{}", limit.burst).as_bytes());
+        let version = match allowance {
+            Allowance::Rate(rate) => format!("{rule}\n{index}\n{text}\n{}", rate.burst),
+            // Open requests keep counting when the number changes.
+            Allowance::InFlight(_) => format!("{rule}\n{index}"),
+        };
+        let own = blake3::hash(version.as_bytes());
         let predecessors = OnceLock::new();
-        ActiveLimit { rule, rate, limit, is_shared, is_dry_run, key, own, predecessors }
+        ActiveLimit { rule, text, allowance, is_shared, is_dry_run, key, own, predecessors }
+    }
+
+    /// The allowed rate, unless the limit is on concurrent requests.
+    pub fn rate(&self) -> Option<RateLimit> {
+        if let Allowance::Rate(rate) = self.allowance { Some(rate) } else { None }
     }
 
     /// Identifies the client by the limit's key, or by its address if the key is missing or empty.
@@ -206,9 +224,9 @@ impl ActiveLimit {
         ClientBuckets { own: of_kind(client.is_key), ambiguous }
     }
 
-    fn succeed(&self, earlier: &ActiveLimit) {
+    fn succeed(&self, (earlier, rate): (&ActiveLimit, RateLimit)) {
         let newest = Predecessor {
-            limit: earlier.limit,
+            limit: rate,
             replaced_at: Instant::now(),
             is_shared: earlier.is_shared,
             own: earlier.own,
@@ -234,12 +252,15 @@ impl LimitClient {
 ///
 /// Limits with the same key are paired: first unchanged limits, then limits with the same unit of
 /// time, then the rest in their order.
-pub(super) fn succeed(mut new_limits: Vec<&ActiveLimit>, mut old_limits: Vec<&ActiveLimit>) {
+pub(super) fn succeed(new_limits: Vec<&ActiveLimit>, old_limits: Vec<&ActiveLimit>) {
+    let [mut new_limits, mut old_limits] = [new_limits, old_limits]
+        .map(|all| Vec::from_iter(all.into_iter().filter_map(|it| Some((it, it.rate()?)))));
     let likenesses: [fn(&RateLimit, &RateLimit) -> bool; 3] =
         [|old, new| old == new, |old, new| old.window == new.window, |_, _| true];
     for is_like in likenesses {
-        new_limits.retain(|new| {
-            let fits = |old: &&ActiveLimit| old.key == new.key && is_like(&old.limit, &new.limit);
+        new_limits.retain(|(new, rate)| {
+            let fits =
+                |(old, old_rate): &(&ActiveLimit, _)| old.key == new.key && is_like(old_rate, rate);
             let Some(index) = old_limits.iter().position(fits) else { return true };
             new.succeed(old_limits.remove(index));
             false
@@ -303,7 +324,7 @@ mod tests {
 
     fn limit(key: ClientKey) -> ActiveLimit {
         let window = std::time::Duration::from_mins(1);
-        let rate = ("5/min".to_owned(), RateLimit { count: 5, window, burst: 5 });
+        let rate = ("5/min".to_owned(), Allowance::Rate(RateLimit { count: 5, window, burst: 5 }));
         ActiveLimit::new((RuleId::parse("shop").unwrap(), 0), rate, key, (true, false))
     }
 

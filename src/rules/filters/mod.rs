@@ -39,7 +39,7 @@ use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::{ConditionalFilter, Filter};
 
 pub use self::active::{ActiveFilters, AnswerRequest, EditHead, FilterAnswer, FilterStage};
-pub use self::active_limit::{ActiveLimit, ClientBuckets, LimitClient};
+pub use self::active_limit::{ActiveLimit, Allowance, ClientBuckets, LimitClient};
 pub use self::auth::{
     AuthMethod, BasicAuth, CertificateAuth, CertificateField, ForwardAuth, RememberBy, TokenAuth,
     TokenLocation,

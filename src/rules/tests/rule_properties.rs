@@ -87,6 +87,15 @@ fn every_rule_field_is_validated_and_stored() {
     given_fields(rule_data(), &stored_tree(&read(&cells).data).unwrap(), &mut found);
     assert_eq!(unvalidated_fields(&cells), [""; 0]);
 
+    // A queue needs targets with a capacity.
+    let queued = serde_json::json!({
+        "filters": [{ "rateLimit": { "inFlight": 4 } }],
+        "limits": { "queue": "10s" },
+        "targets": [{ "url": "http://10.0.0.1", "capacity": 8 }],
+    });
+    given_fields(rule_data(), &stored_tree(&read(&queued).data).unwrap(), &mut found);
+    assert_eq!(unvalidated_fields(&queued), [""; 0]);
+
     for tenant in [serde_json::json!({ "header": "x-org" }), serde_json::json!({ "host": true })] {
         let site = serde_json::json!({ "site": {}, "filters": [{ "tenant": tenant }] });
         given_fields(rule_data(), &stored_tree(&read(&site).data).unwrap(), &mut found);

@@ -249,6 +249,10 @@ fn write_timings(record: &RequestRecord, line: &mut Vec<u8>) {
         line.extend_from_slice(b",\"connect_ms\":");
         json_text::millis(connecting, line);
     }
+    if let Some(queued) = record.queued {
+        line.extend_from_slice(b",\"queued_ms\":");
+        json_text::millis(queued, line);
+    }
 }
 
 /// Writes the fields that only some requests have.

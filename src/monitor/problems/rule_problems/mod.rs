@@ -396,8 +396,8 @@ impl<'a> RuleFacts<'a> {
         causes
     }
 
-    /// Adds the causes that keep requests from reaching any target: relays, `limits.maxInFlight`
-    /// and authentication faults.
+    /// Adds the causes that keep requests from reaching any target: relays, `limits` and
+    /// authentication faults.
     fn add_obstacles(&self, id: &RuleId, rule: &Rule, causes: &mut Causes<'a>) {
         let relays = reported_for_rule(self.traffic, rule, self.now).into_iter();
         for reported in relays.filter(|it| it.problem.fault.blocks_requests()).take(NAMED_CAUSES) {
@@ -411,8 +411,14 @@ impl<'a> RuleFacts<'a> {
         if let Some(by) =
             self.traffic.rules.get(id).and_then(|it| it.refusals.full_limit(second(self.now)))
         {
-            causes.clauses.push(format!("the requests exceed limits.maxInFlight of {by}"));
-            let advice = "check whether the targets have slowed down; if not, raise the limit";
+            let (limit, remedy) =
+                match (by == id && rule.limits.queue.is_some(), rule.limits.max_in_flight) {
+                    (true, None) => ("limits.queue", "add capacity"),
+                    (true, Some(_)) => ("limits.queue or limits.maxInFlight", "add capacity"),
+                    (false, _) => ("limits.maxInFlight", "raise the limit"),
+                };
+            causes.clauses.push(format!("the requests exceed {limit} of {by}"));
+            let advice = &format!("check whether the targets have slowed down; if not, {remedy}");
             causes
                 .next
                 .get_or_insert_with(|| NextStep::advise(advice, format!("tradewind get {by}")));

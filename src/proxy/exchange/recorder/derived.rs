@@ -20,6 +20,9 @@ impl RequestRecorder {
         if let Some(trace) = self.trace.get() {
             fetch.trace.get_or_init(|| trace.clone());
         }
+        if let Some(tenant) = self.tenant() {
+            fetch.set_tenant(tenant.clone());
+        }
         fetch
     }
 
@@ -72,6 +75,7 @@ impl RequestRecorder {
         record.hedge = fetched.hedge.or(record.hedge);
         record.is_overflow |= fetched.is_overflow;
         record.connecting = fetched.connecting;
+        record.queued = fetched.queued;
         record.overhead = fetched.overhead;
         record.no_retry = fetched.no_retry;
         record.responded = fetched.responded;

@@ -24,7 +24,7 @@ impl RequestRecorder {
     /// Adds the finished request to the usage of its tenant.
     pub(super) fn count_usage(&self, tenant: &str, record: &RequestRecord) {
         let symptom = self.symptom(record);
-        let at_node = record.overhead.unwrap_or_default();
+        let at_node = record.overhead.unwrap_or_default() + record.queued.unwrap_or_default();
         let at_targets = record.duration.saturating_sub(at_node);
         let usage = TenantUsage {
             requests: 1,

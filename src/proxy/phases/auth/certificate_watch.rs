@@ -151,7 +151,7 @@ pub(super) fn register(exchange: &Exchange) {
     if cfg!(test) {
         registered.expect("a client with a chain is served within `guard`");
     }
-    exchange.recorder.kept.set(Some(request));
+    exchange.recorder.keep(request);
 }
 
 fn applying(filters: &ActiveFilters, input: &FilterInput) -> Vec<Arc<CertificateAuth>> {

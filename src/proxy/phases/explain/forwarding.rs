@@ -13,7 +13,7 @@ use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Balance, Respond};
 use tradewind_model::text::plural::plural;
 use tradewind_rules::filters::kinds::rewrite::changes_host;
-use tradewind_rules::syntax::quantity::show_size;
+use tradewind_rules::syntax::quantity::{show_duration, show_size};
 
 use super::explanation::{ExplainedStep, Flow, RequestVerdict, TARGETS, Trace};
 use super::response::edit_headers;
@@ -198,7 +198,7 @@ fn report_readiness(request: &RoutedRequest<'_>, trace: &mut Trace) -> Box<Reque
     step("the node reports `ready`".to_owned()).responds("ready", StatusCode::OK)
 }
 
-/// Explains `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
+/// Explains the rule's `limits`, and the edits of the request's headers.
 pub(super) fn prepare_attempts(request: &RoutedRequest<'_>, trace: &mut Trace) -> Flow {
     // Take limits only from the rule and its sites. The other routes in `levels` contribute only
     // protecting filters.
@@ -214,6 +214,12 @@ pub(super) fn prepare_attempts(request: &RoutedRequest<'_>, trace: &mut Trace) -
             return Err(step(text).refuses("limits", RequestFailure::TooLarge));
         }
         trace.steps.push(step(format!("allows a body of up to {size}")));
+    }
+
+    if let Some(limit) = request.route.payload.policy.limits.queue {
+        let limit = show_duration(limit);
+        let text = format!("waits for up to {limit} while the targets are at their capacity");
+        trace.steps.push(ExplainedStep::new("limits", Some(request.route), text));
     }
 
     for level in

@@ -6,11 +6,12 @@ use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::documents::explanation::StepResult;
 use tradewind_rules::filters::{
-    AuthMethod, FilterSource, ReceivedRequest, TokenLocation, access_reason,
+    ActiveLimit, Allowance, AuthMethod, FilterSource, LimitClient, ReceivedRequest, TokenLocation,
+    access_reason,
 };
 
 use super::explanation::{ExplainedStep, Flow, RequestVerdict, Trace};
-use super::routed::RoutedRequest;
+use super::routed::{ExplainingNode, RoutedRequest};
 use super::targets;
 use crate::exchange::reply::LocalReply;
 use crate::phases::auth::preview::{PendingVerification, preview};
@@ -114,31 +115,45 @@ pub(super) fn check_limits(request: &RoutedRequest<'_>, trace: &mut Trace) -> Fl
             continue;
         }
 
-        // Look up whether the client would have to wait, which only a node knows.
         let limit = filter.does;
         let rate = request.described(filter.source).text;
         let client = limit.client(&received, None);
-        let wait = request.node.and_then(|node| node.limiter.wait_of(limit, &client, &node.clock));
-        let Some(wait) = wait else {
+        let Some(failure) = request.node.and_then(|node| reached(limit, &client, node)) else {
             let text = format!("counts towards a rate limit of {rate}");
             trace.steps.push(request.step(filter.source, text));
             continue;
         };
 
         // The limit is reached, so refuse the request unless this is a dry run.
-        let quota = rate_limit::quota(limit.limit, wait);
-        let text = format!(
-            "the client has reached the rate limit of {rate} and must wait {} s",
-            quota.wait
-        );
+        let mut text = format!("the client has reached the rate limit of {rate}");
+        if let RequestFailure::Limited(quota) = failure {
+            text.push_str(&format!(" and must wait {} s", quota.wait));
+        }
         let step = request.step(filter.source, text);
         if !limit.is_dry_run {
-            return Err(step.refuses("rateLimit", RequestFailure::Limited(quota)));
+            return Err(step.refuses("rateLimit", failure));
         }
         trace.steps.push(step);
     }
 
     Ok(())
+}
+
+/// The failure of the client's next request, if the client has reached the limit at this node.
+fn reached(
+    limit: &ActiveLimit,
+    client: &LimitClient,
+    node: ExplainingNode<'_>,
+) -> Option<RequestFailure> {
+    match limit.allowance {
+        Allowance::Rate(rate) => {
+            let wait = node.limiter.wait_of((limit, rate), client, &node.clock)?;
+            Some(RequestFailure::Limited(rate_limit::quota(rate, wait)))
+        }
+        Allowance::InFlight(most) => {
+            (node.limiter.open_count(limit, client) >= most).then_some(RequestFailure::ClientFull)
+        }
+    }
 }
 
 /// Lists the `rateLimit` filters with `key.identity`. Whether they are reached is unknown, because

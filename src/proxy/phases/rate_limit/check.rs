@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use tradewind_model::reports::clients::ClientSample;
+use tradewind_model::reports::traffic::RefusedClient;
 use tradewind_model::rule::rate_limit::RateLimit;
-use tradewind_rules::filters::{ActiveFilters, ActiveLimit};
+use tradewind_rules::filters::{ActiveFilters, ActiveLimit, Allowance};
 
 use super::limiter::{RateLimiter, ReachedLimit};
 use crate::exchange::Exchange;
@@ -41,16 +42,33 @@ fn charge(
     is_authenticated: bool,
 ) -> Result<(), RequestFailure> {
     let request = exchange.received();
-    let limits = filters.limits.applying(&exchange.input);
-    let limits =
-        limits.filter(|it| it.needs_identity() == is_authenticated && !it.exempts(&request));
+    let tenant = exchange.recorder.tenant().map(|it| &**it);
+    let limits = || {
+        let applying = filters.limits.applying(&exchange.input);
+        applying.filter(|it| it.needs_identity() == is_authenticated)
+    };
     let mut key = None;
-    let clients = limits.map(|limit| {
-        let client = limit.client(&request, exchange.recorder.tenant().map(|it| &**it));
+    let mut client_of = |limit: &ActiveLimit| {
+        let client = (!limit.exempts(&request)).then(|| limit.client(&request, tenant))?;
         key.get_or_insert_with(|| client.key_hash());
-        (limit, client)
+        Some(client)
+    };
+
+    // Concurrent requests are counted first, because only that can be undone.
+    let mut permits = Vec::new();
+    let opened = limits().try_for_each(|limit| {
+        if let Allowance::InFlight(most) = limit.allowance
+            && let Some(client) = client_of(limit)
+        {
+            permits.extend(limiter.open(limit, most, &client)?);
+        }
+        Ok(())
     });
-    let admitted = limiter.admit(clients, &exchange.worker.clock);
+    let rates = limits().filter_map(|limit| Some((limit, limit.rate()?, client_of(limit)?)));
+    let admitted = opened.and_then(|()| limiter.admit(rates, &exchange.worker.clock));
+    if admitted.is_ok() && !permits.is_empty() {
+        exchange.recorder.keep(permits);
+    }
 
     if let (Some(route), Some(key)) = (&exchange.route, key) {
         let entry = ClientSample::entry(refusal::counted_address(exchange), key, admitted.is_err());
@@ -59,8 +77,24 @@ fn charge(
 
     admitted.map_err(|ReachedLimit { limit, client, wait }| {
         refusal::record_rate_limit(exchange, limit, &client);
-        RequestFailure::Limited(quota(limit.limit, wait))
+        let exceeded = limit.rate().map(|rate| RequestFailure::Limited(quota(rate, wait)));
+        exceeded.unwrap_or(RequestFailure::ClientFull)
     })
+}
+
+/// Lists the request's tenant among the refused clients, if its rule's queue has refused it for the
+/// sake of other tenants.
+#[cold]
+pub(crate) fn report_queue_refusal(
+    limiter: &RateLimiter,
+    exchange: &Exchange,
+    failure: RequestFailure,
+) {
+    if failure == RequestFailure::FairShare
+        && let Some((route, tenant)) = exchange.route.as_ref().zip(exchange.recorder.tenant())
+    {
+        limiter.refusals().count_client(&route.id, RefusedClient::QUEUE, false, tenant);
+    }
 }
 
 /// The quota that is reported to a client that has reached a limit.

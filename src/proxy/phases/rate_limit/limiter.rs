@@ -13,17 +13,19 @@ use tradewind_model::limits::REPORT_BUCKETS;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::traffic::RefusedClient;
-use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, Usage};
+use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
 use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
 use tradewind_telemetry::clock::Clock;
 
 use super::buckets::{BucketShard, Buckets, LockedBuckets};
+use super::open_requests::{OpenRequests, Permit};
 use super::refusals::LimitRefusals;
 use crate::phases::rate_limit::gcra::{Bucket, may_defer_report};
 
 #[derive(Debug, Default)]
 pub struct RateLimiter {
     buckets: Buckets,
+    open: OpenRequests,
     refusals: Mutex<LimitRefusals>,
     /// Notified when a shared limit has new usage to report.
     pub used: Notify,
@@ -32,16 +34,17 @@ pub struct RateLimiter {
 }
 
 /// A limit that refuses a request.
-pub(crate) struct ReachedLimit<'l> {
-    pub(crate) limit: &'l ActiveLimit,
+pub(super) struct ReachedLimit<'l> {
+    pub(super) limit: &'l ActiveLimit,
     /// The client's name, as reports show it.
-    pub(crate) client: String,
-    pub(crate) wait: Duration,
+    pub(super) client: String,
+    pub(super) wait: Duration,
 }
 
 /// The check of one request against one rate limit.
 struct LimitCharge<'l> {
     limit: &'l ActiveLimit,
+    rate: RateLimit,
     client: LimitClient,
     buckets: ClientBuckets,
     /// The usage that is carried over from before an edit of the limit: when the edit happened, and
@@ -52,21 +55,47 @@ struct LimitCharge<'l> {
 }
 
 impl RateLimiter {
-    /// Admits or refuses a request. `limits` lists the request's limits, each with the client's
-    /// identity under that limit, such as an address or a key.
+    /// Counts a request as open under a limit of `most` concurrent requests. Returns no permit if
+    /// the limit is reached in a dry run.
+    pub(super) fn open<'l>(
+        &self,
+        limit: &'l ActiveLimit,
+        most: u32,
+        client: &LimitClient,
+    ) -> Result<Option<Permit>, ReachedLimit<'l>> {
+        match self.open.open(limit.buckets(client).own, most) {
+            None => self.refuse(limit, client, Duration::ZERO).map(|()| None),
+            permit => Ok(permit),
+        }
+    }
+
+    /// The number of open requests that a client has under a limit with `inFlight`.
+    pub(crate) fn open_count(&self, limit: &ActiveLimit, client: &LimitClient) -> u32 {
+        self.open.count(limit.buckets(client).own)
+    }
+
+    /// Admits or refuses a request. `limits` lists the request's limits, each with its rate and with
+    /// the client's identity under that limit, such as an address or a key.
     ///
     /// # Errors
     /// Fails if a limit is reached and is not a dry run. The error has the limit with the longest
     /// wait.
-    pub(crate) fn admit<'l>(
+    pub(super) fn admit<'l>(
         &self,
-        limits: impl Iterator<Item = (&'l ActiveLimit, LimitClient)>,
+        limits: impl Iterator<Item = (&'l ActiveLimit, RateLimit, LimitClient)>,
         clock: &Clock,
     ) -> Result<(), ReachedLimit<'l>> {
         let now = clock.now();
-        let mut charges = limits.map(|(limit, client)| {
-            let inherited = self.inherited(limit, &client, clock, now);
-            LimitCharge { limit, buckets: limit.buckets(&client), client, inherited, wait: None }
+        let mut charges = limits.map(|(limit, rate, client)| {
+            let inherited = self.inherited((limit, rate), &client, clock, now);
+            LimitCharge {
+                limit,
+                rate,
+                buckets: limit.buckets(&client),
+                client,
+                inherited,
+                wait: None,
+            }
         });
 
         let Some(first) = charges.next() else { return Ok(()) };
@@ -84,13 +113,20 @@ impl RateLimiter {
         charge: &LimitCharge<'l>,
         now: Moment,
     ) -> Result<(), ReachedLimit<'l>> {
-        let limit = charge.limit;
         let id = charge.buckets.own;
         let taken =
-            self.bucket(charge, id, &mut self.buckets.shard(id), now).take(&limit.limit, now);
-        let Err(wait) = taken else { return Ok(()) };
+            self.bucket(charge, id, &mut self.buckets.shard(id), now).take(&charge.rate, now);
+        taken.or_else(|wait| self.refuse(charge.limit, &charge.client, wait))
+    }
 
-        let client = limit.reported(&charge.client);
+    /// Counts a request over a limit, and refuses it unless the limit is a dry run.
+    fn refuse<'l>(
+        &self,
+        limit: &'l ActiveLimit,
+        client: &LimitClient,
+        wait: Duration,
+    ) -> Result<(), ReachedLimit<'l>> {
+        let client = limit.reported(client);
         self.refusals().count(limit, &client);
         if limit.is_dry_run { Ok(()) } else { Err(ReachedLimit { limit, client, wait }) }
     }
@@ -112,7 +148,7 @@ impl RateLimiter {
             }
 
             let bucket = self.bucket(charge, id, locked.shard(id), now);
-            charge.wait = bucket.check(&charge.limit.limit, now).err();
+            charge.wait = bucket.check(&charge.rate, now).err();
         }
 
         // Charge the request unless an enforced limit refuses it.
@@ -141,12 +177,12 @@ impl RateLimiter {
     /// How long a client has to wait if it has reached a limit. Changes no bucket and counts nothing.
     pub(crate) fn wait_of(
         &self,
-        limit: &ActiveLimit,
+        (limit, rate): (&ActiveLimit, RateLimit),
         client: &LimitClient,
         clock: &Clock,
     ) -> Option<Duration> {
         let now = clock.now();
-        let inherited = self.inherited(limit, client, clock, now);
+        let inherited = self.inherited((limit, rate), client, clock, now);
 
         let buckets = limit.buckets(client);
         let mut locked = self.buckets.lock(all_ids(buckets));
@@ -154,11 +190,11 @@ impl RateLimiter {
         let mut copy = locked.shard(id).get(id).cloned().unwrap_or_else(|| Bucket::new(now));
         drop(locked);
 
-        copy.set_shared(limit.is_shared.then_some(limit.limit));
+        copy.set_shared(limit.is_shared.then_some(rate));
         if let Some((edited_at, used)) = inherited {
             copy.inherit(edited_at, used);
         }
-        copy.check(&limit.limit, now).err()
+        copy.check(&rate, now).err()
     }
 
     /// Takes the usage of shared limits since the last call. If it does not fit into one report,
@@ -219,9 +255,9 @@ impl RateLimiter {
         let deciding = deciding_id(charge.buckets, locked);
         let own = charge.buckets.own;
 
-        self.bucket(charge, deciding, locked.shard(deciding), now).commit(&charge.limit.limit, now);
+        self.bucket(charge, deciding, locked.shard(deciding), now).commit(&charge.rate, now);
         if deciding != own {
-            self.bucket(charge, own, locked.shard(own), now).commit(&charge.limit.limit, now);
+            self.bucket(charge, own, locked.shard(own), now).commit(&charge.rate, now);
         }
     }
 
@@ -234,7 +270,7 @@ impl RateLimiter {
         shard: &'b mut BucketShard,
         now: Moment,
     ) -> &'b mut Bucket {
-        let ActiveLimit { limit, is_shared, .. } = *charge.limit;
+        let (limit, is_shared) = (charge.rate, charge.limit.is_shared);
         let bucket = if is_shared {
             let (bucket, is_first_use) = shard.use_shared(id, limit, now);
             if is_first_use {
@@ -258,13 +294,13 @@ impl RateLimiter {
     /// the new burst is carried over.
     fn inherited(
         &self,
-        limit: &ActiveLimit,
+        (limit, rate): (&ActiveLimit, RateLimit),
         client: &LimitClient,
         clock: &Clock,
         now: Moment,
     ) -> Option<(Moment, Duration)> {
-        let recent = limit
-            .earlier_buckets(client, |it| clock.at(it.replaced_at) + limit.limit.filling() > now);
+        let recent =
+            limit.earlier_buckets(client, |it| clock.at(it.replaced_at) + rate.filling() > now);
 
         let carried = recent.filter_map(|(earlier, buckets)| {
             let edited_at = clock.at(earlier.replaced_at);
@@ -273,13 +309,13 @@ impl RateLimiter {
             let remaining = locked.shard(id).get(id)?.remaining(edited_at);
 
             let requests = remaining.div_duration_f64(earlier.limit.interval());
-            let requests = requests.min(f64::from(limit.limit.burst));
-            Some((edited_at, limit.limit.interval().mul_f64(requests)))
+            let requests = requests.min(f64::from(rate.burst));
+            Some((edited_at, rate.interval().mul_f64(requests)))
         });
         carried.max_by_key(|(edited_at, used)| *edited_at + *used)
     }
 
-    fn refusals(&self) -> MutexGuard<'_, LimitRefusals> {
+    pub(super) fn refusals(&self) -> MutexGuard<'_, LimitRefusals> {
         self.refusals.locked()
     }
 }
@@ -308,7 +344,6 @@ const KEPT_REMAINING_MIN: Duration = Duration::from_secs(2);
 #[cfg(test)]
 mod tests {
     use tradewind_model::limits::NODE_BUCKETS;
-    use tradewind_model::rule::rate_limit::RateLimit;
 
     use super::*;
 

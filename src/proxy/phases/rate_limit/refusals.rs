@@ -25,8 +25,19 @@ impl LimitRefusals {
         }
         *self.rules.entry(series).or_default() += 1;
 
+        self.count_client(&limit.rule, &limit.text, limit.is_dry_run, client);
+    }
+
+    /// Counts a refused request only for the traffic summary.
+    pub(super) fn count_client(
+        &mut self,
+        rule: &RuleId,
+        limit: &str,
+        is_dry_run: bool,
+        client: &str,
+    ) {
         let is_same = |one: &&mut RefusedClient| {
-            one.client == client && one.limit == limit.rate && one.rule == limit.rule
+            one.client == client && one.limit == limit && one.rule == *rule
         };
         if let Some(known) = self.clients.iter_mut().find(is_same) {
             known.requests += 1;
@@ -34,11 +45,11 @@ impl LimitRefusals {
         }
 
         let new = RefusedClient {
-            rule: limit.rule.clone(),
-            limit: limit.rate.clone(),
+            rule: rule.clone(),
+            limit: limit.to_owned(),
             client: client.to_owned(),
             requests: 1,
-            is_dry_run: limit.is_dry_run,
+            is_dry_run,
         };
         if self.clients.len() < CLIENTS_MAX {
             self.clients.push(new);

@@ -129,7 +129,9 @@ impl RoutesState {
     pub fn waiting_requests(&self, limit: usize) -> Vec<(RuleId, u16)> {
         let count = |route: &Arc<ActiveRoute>| {
             let waiting = route.payload.stats.waiting.load(Relaxed);
-            let may_wait = !route.payload.policy.forwarding.wait_for_target.is_zero();
+            let policy = &route.payload.policy;
+            let may_wait =
+                !policy.forwarding.wait_for_target.is_zero() || policy.limits.queue.is_some();
             (may_wait || waiting > 0).then(|| (route.id.clone(), waiting))
         };
 

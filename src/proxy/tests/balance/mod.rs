@@ -8,6 +8,7 @@ mod idle_sessions;
 mod levels;
 mod limits;
 mod policies;
+mod queue;
 pub(crate) mod replicas;
 mod retried_calls;
 mod retries;

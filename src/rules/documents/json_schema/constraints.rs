@@ -65,7 +65,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
             "anyOf": each_required(&["cookies", "headers"]),
         }),
         "ClientCertificate" => json!({ "required": ["ca"] }),
-        "RateLimit" => json!({ "required": ["rate"] }),
+        "RateLimit" => one_of(&["rate", "inFlight"]),
         "Cors" => json!({ "required": ["origins"] }),
         "Errors" => json!({ "required": ["pages"] }),
         "RegionPreference" => json!({ "required": ["use"] }),
@@ -90,6 +90,7 @@ pub(super) fn of_value(message: &MessageType, field: &FieldDescriptor) -> Option
         | ("Target", "latencyHint" | "idleTimeout")
         | ("ActiveHealth", "interval" | "timeout")
         | ("RuleData", "waitForTarget")
+        | ("Limits", "queue")
         | ("Outlier", "ejectFor")
         | ("RetryBudget", "window")
         | ("Cache", "ttl" | "staleIfError" | "staleWhileRevalidate" | "errorTtl")
@@ -141,7 +142,7 @@ pub(super) fn of_value(message: &MessageType, field: &FieldDescriptor) -> Option
         ("Redirect" | "ActiveHealth", "port") => range(1, u32::from(u16::MAX)),
         ("Respond", "status") => range(200, 599),
         ("Access", "status") => range(400, 599),
-        ("RateLimit", "burst") => range(1, 1_000_000),
+        ("RateLimit", "burst" | "inFlight") => range(1, 1_000_000),
         ("Target", "capacity") => range(1, TARGET_CAPACITY),
         ("ActiveHealth", "fall" | "rise") => range(1, CHECK_THRESHOLD),
         ("Target", "weight") => range(0, TARGET_WEIGHT),

@@ -127,6 +127,7 @@ pub(crate) fn read_data(
 
     if findings.count() == known_problems {
         passthrough::check(&data, &rule, findings);
+        policies::check_queue(&data, &rule, findings);
     }
     Some(rule)
 }

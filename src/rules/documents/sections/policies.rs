@@ -9,7 +9,9 @@ use tradewind_model::limits::{
     BUFFER_BYTES, CONDITIONS, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
 use tradewind_model::rule::given::{GivenRetry, GivenTimeouts};
-use tradewind_model::rule::{Buffering, Forwarding, Limits, NodeSelector, Retry, RetryOn};
+use tradewind_model::rule::{
+    Buffering, Forwarding, Limits, NodeSelector, Retry, RetryOn, Rule, Target,
+};
 
 use crate::syntax::problems::{Findings, InvalidValue, ProblemCode, quoted};
 use crate::syntax::quantity::{Percent, Size, parse_duration_for};
@@ -78,7 +80,28 @@ pub(super) fn limits(data: &mut Section<'_>, findings: &mut Findings) -> Limits 
     let Some(mut section) = data.section("limits", findings) else { return Limits::default() };
     let max_in_flight = section.whole("maxInFlight", 1..=u32::MAX, findings);
     let max_request_body = section.read("maxRequestBody", Size::parse, findings);
-    Limits { max_in_flight, max_request_body: max_request_body.map(|size| size.0) }
+    let queue = section.read("queue", deadline, findings);
+    Limits { max_in_flight, max_request_body: max_request_body.map(|size| size.0), queue }
+}
+
+/// Refuses a queue in which no request would ever wait. The members of a pool may bring their own
+/// capacity.
+pub(super) fn check_queue(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
+    if rule.limits.queue.is_none() || rule.pools.is_some() {
+        return;
+    }
+
+    let lacks_capacity = |target: &Target| target.weight > 0 && target.capacity.is_none();
+    let error = if rule.targets().is_empty() {
+        InvalidValue::new("has no effect without targets, and is not inherited")
+            .hint("move this setting to the rules that define the targets")
+    } else if rule.targets().iter().any(lacks_capacity) {
+        InvalidValue::new("has no effect unless every target has a capacity")
+            .hint("set each target's `capacity` to the requests that one node may have open there")
+    } else {
+        return;
+    };
+    findings.add(&(data.pointer_to("limits") + "/queue"), error.code(ProblemCode::Conflict));
 }
 
 pub(super) fn buffering(data: &mut Section<'_>, findings: &mut Findings) -> Buffering {

@@ -1,4 +1,4 @@
-//! `rateLimit`: limits the request rate of each client.
+//! `rateLimit`: limits the request rate or the concurrent requests of each client.
 //!
 //! This module reads the settings. `active_limit` maps each request to its bucket, and
 //! `proxy/phases/rate_limit` stores the buckets.
@@ -14,7 +14,7 @@ use tradewind_model::rule::rate_limit::RateLimit;
 use tradewind_model::rule::{Filter, FilterSettings, TemplatePart, same};
 
 use crate::filters::active::Activation;
-use crate::filters::active_limit::{ActiveLimit, ClientKey};
+use crate::filters::active_limit::{ActiveLimit, Allowance, ClientKey};
 use crate::filters::auth::non_blank_text;
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, RuleMatch,
@@ -41,8 +41,9 @@ pub(crate) const KIND: FilterKind = FilterKind {
 /// The settings of the `rateLimit` filter.
 #[derive(Clone, Debug, PartialEq)]
 struct LimitSettings {
-    rate: RequestRate,
-    burst: u32,
+    /// The allowance as reports show it, such as `5/min`.
+    text: String,
+    allowance: Allowance,
     key: ClientKey,
     is_shared: bool,
     is_dry_run: bool,
@@ -60,9 +61,7 @@ fn read(
     reading: &mut ReadContext<'_>,
     findings: &mut Findings,
 ) -> Option<Filter> {
-    settings.require("rate", findings);
-    let rate = settings.read("rate", rate, findings);
-    let burst = settings.whole("burst", 1..=MAX_COUNT, findings);
+    let allowance = read_allowance(settings, findings);
     let parsers: (Parser, Parser) = (text::header_name, non_blank_text);
     let only_for = settings.read_pairs("onlyFor", CONDITIONS, "header", parsers, findings);
     if !only_for.is_empty() && settings.tree("key").and_then(|key| key.get("identity")).is_none() {
@@ -77,10 +76,40 @@ fn read(
     let scope = settings.read("scope", scope, findings);
     let is_dry_run = settings.flag("dryRun", findings).unwrap_or_default();
 
-    let rate = rate?;
-    let burst = burst.unwrap_or(rate.count);
+    let (text, allowance) = allowance?;
     let is_shared = scope == Some(LimitScope::Fleet);
-    Some(Filter::Other(Arc::new(LimitSettings { rate, burst, key, is_shared, is_dry_run })))
+    if is_shared && matches!(allowance, Allowance::InFlight(_)) {
+        let error =
+            InvalidValue::new("cannot be fleet with inFlight, which each node counts alone");
+        findings.add(
+            &settings.pointer_to("scope"),
+            error.code(ProblemCode::Conflict).hint("remove it"),
+        );
+    }
+    Some(Filter::Other(Arc::new(LimitSettings { text, allowance, key, is_shared, is_dry_run })))
+}
+
+/// Reads `rate` and `burst`, or `inFlight`. Also returns the text that reports show.
+fn read_allowance(
+    settings: &mut Section<'_>,
+    findings: &mut Findings,
+) -> Option<(String, Allowance)> {
+    let burst = settings.whole("burst", 1..=MAX_COUNT, findings);
+    if !settings.has("inFlight") {
+        settings.require("rate", findings);
+        let rate = settings.read("rate", rate, findings)?;
+        let window = Duration::from_secs(rate.unit.1);
+        let limit = RateLimit { count: rate.count, window, burst: burst.unwrap_or(rate.count) };
+        return Some((rate.normal().into_owned(), Allowance::Rate(limit)));
+    }
+
+    for key in ["rate", "burst"].into_iter().filter(|key| settings.has(key)) {
+        let error =
+            InvalidValue::new("cannot be combined with inFlight").code(ProblemCode::Conflict);
+        findings.add(&settings.pointer_to(key), error.hint("use a second rateLimit for the rate"));
+    }
+    let most = settings.whole("inFlight", 1..=MAX_COUNT, findings)?;
+    Some((format!("{most} in flight"), Allowance::InFlight(most)))
 }
 
 fn read_key(
@@ -105,18 +134,16 @@ fn read_key(
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let Some(settings) = filter.settings::<LimitSettings>() else { return };
-    let LimitSettings { rate, burst, key, is_shared, is_dry_run } = settings;
+    let LimitSettings { text, allowance, key, is_shared, is_dry_run } = settings;
 
-    let window = Duration::from_secs(rate.unit.1);
-    let limit =
-        (rate.normal().into_owned(), RateLimit { count: rate.count, window, burst: *burst });
+    let limit = (text.clone(), *allowance);
     let rule = activation.rule.clone();
     let flags = (*is_shared, *is_dry_run);
     activation.limit(|index| ActiveLimit::new((rule, index), limit, key.clone(), flags));
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    let LimitSettings { rate, key, is_shared, is_dry_run, .. } = filter.settings()?;
+    let LimitSettings { text, key, is_shared, is_dry_run, .. } = filter.settings()?;
     let key = match key {
         ClientKey::Address => "client".to_owned(),
         ClientKey::Header(name) => format!("header {name}"),
@@ -130,7 +157,7 @@ fn describe(filter: &Filter) -> Option<String> {
 
     let scope = if *is_shared { " across the fleet" } else { "" };
     let dry_run = if *is_dry_run { " (dry run)" } else { "" };
-    Some(format!("{} per {key}{scope}{dry_run}", rate.normal()))
+    Some(format!("{text} per {key}{scope}{dry_run}"))
 }
 
 /// Whether the filter is a rate limit that identifies clients by their address.
@@ -240,6 +267,32 @@ const MAX_COUNT: u32 = 1_000_000;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::documents::document::rules_from_yaml_or_json;
+
+    #[test]
+    fn settings_that_would_limit_nothing_are_refused() {
+        let full = "targets: [{ url: 'http://a', capacity: 4 }]";
+        let limit =
+            |more: &str| format!("{full}, filters: [{{ rateLimit: {{ inFlight: 4, {more} }} }}]");
+        let queue = |more: &str| format!("limits: {{ queue: 5s }}, {more}");
+        let refused = |data: &str| {
+            let problems = rules_from_yaml_or_json(&format!("id: a\ndata: {{ {data} }}")).err()?;
+            problems.list()[0].pointer.rsplit('/').next().map(str::to_owned)
+        };
+
+        for (data, field) in [
+            (limit("scope: node"), None),
+            (limit("rate: 1/s"), Some("rate")),
+            (limit("burst: 9"), Some("burst")),
+            (limit("scope: fleet"), Some("scope")),
+            (queue(full), None),
+            (queue("targets: [{ pool: web }]"), None),
+            (queue("targets: [{ url: 'http://a', capacity: 4 }, 'http://b']"), Some("queue")),
+            (queue("site: {}"), Some("queue")),
+        ] {
+            assert_eq!(refused(&data).as_deref(), field, "{data}");
+        }
+    }
 
     #[test]
     fn rate_parser_suggests_fix_for_invalid_rates() {

@@ -188,8 +188,8 @@ const ADVICE: &[(&str, &str, &str)] = &[
     (
         "Filter",
         "inFlightReq limit_conn",
-        "set this limit on the rule instead of in `filters`, \
-         for example limits: { maxInFlight: 1000 }",
+        "use rateLimit: { inFlight: 10 } for each client, or limits: { maxInFlight: 1000 } on the \
+         rule for all clients together",
     ),
     ("Filter", "auth authentication", "use the basicAuth, forwardAuth or jwt filter"),
     (

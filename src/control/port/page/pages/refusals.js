@@ -11,6 +11,7 @@ const CAUSES = new Map([
   ["authentication", "failed authentication"],
   ["rate_limit", "over a rate limit"],
   ["concurrency_limit", "over a concurrency limit"],
+  ["fair_share", "over a tenant's share of the targets"],
   ["body_limit", "had too large a body"],
   ["bad_request", "malformed"],
   ["overload", "shed by overloaded nodes"],
