@@ -2166,6 +2166,10 @@ components:
         targetsTotal:
           minimum: 0
           type: integer
+        tenants:
+          items:
+            $ref: "#/components/schemas/TenantEntry"
+          type: array
         traffic:
           $ref: "#/components/schemas/Figures"
         trafficTone:
@@ -3255,6 +3259,11 @@ components:
           - string
           - "null"
         places:
+          items:
+            type: string
+          type: array
+        publicRules:
+          description: The rules that dispatch or replay requests to `rules`.
           items:
             type: string
           type: array
@@ -4444,7 +4453,7 @@ components:
             type: string
           description: >-
             Up to 1,024 values, each with the id of an internal rule. Values are compared
-            exactly, and any other value gets a 503.
+            exactly, and any other value is refused.
           type: object
       required:
       - by
@@ -4798,6 +4807,8 @@ components:
       - required:
         - jwt
       - required:
+        - tenant
+      - required:
         - dispatch
       - required:
         - replay
@@ -4905,7 +4916,9 @@ components:
         rateLimit:
           allOf:
           - $ref: "#/components/schemas/RuleRateLimit"
-          description: Limits each client's request rate. Excess requests get a 429.
+          description: >-
+            Limits each client's request rate or concurrent requests. Excess requests get a
+            429.
         redirect:
           allOf:
           - $ref: "#/components/schemas/RuleRedirect"
@@ -4938,6 +4951,10 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleTcp"
           description: Forwards TCP connections to the targets, regardless of protocol.
+        tenant:
+          allOf:
+          - $ref: "#/components/schemas/RuleTenant"
+          description: Names the tenant of each request, for logs, traces and `tradewind top`.
         when:
           description: >-
             Applies the filter only to requests that match one of these alternatives.
@@ -5253,6 +5270,13 @@ components:
             well.
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
           type: string
+        queue:
+          description: >-
+            How long a request may wait at the node while the targets are at their
+            `capacity`. The tenant with the fewest open requests goes next. By default, requests do
+            not wait.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
       type: object
     RuleMatch:
       additionalProperties: false
@@ -5408,7 +5432,12 @@ components:
       type: object
     RuleRateLimit:
       additionalProperties: false
-      description: Limits each client's request rate.
+      description: Limits each client's request rate or concurrent requests.
+      oneOf:
+      - required:
+        - rate
+      - required:
+        - inFlight
       properties:
         burst:
           description: How many requests are allowed in a burst. Defaults to the number in `rate`.
@@ -5420,6 +5449,13 @@ components:
             Does not refuse any requests; `tradewind top` and the dashboard show what would
             be refused.
           type: boolean
+        inFlight:
+          description: >-
+            The maximum number of concurrent requests per client on each node. A request
+            counts until its response or its tunnel ends.
+          maximum: 1000000
+          minimum: 1
+          type: integer
         key:
           allOf:
           - $ref: "#/components/schemas/RuleRateLimitKey"
@@ -5434,7 +5470,7 @@ components:
         rate:
           description: >-
             The sustained rate per client, such as "10/s", "100/min", "1000/h" or
-            "5000/day".
+            "5000/day". Set either this or `inFlight`.
           pattern: ^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$
           type: string
         scope:
@@ -5445,8 +5481,6 @@ components:
           - node
           - fleet
           type: string
-      required:
-      - rate
       type: object
     RuleRateLimitKey:
       additionalProperties: false
@@ -6185,6 +6219,32 @@ components:
             which are matched against the server name (SNI).
           type: boolean
       type: object
+    RuleTenant:
+      additionalProperties: false
+      description: "What names the tenant of a request: exactly one of `identity`, `header` and `host`."
+      oneOf:
+      - required:
+        - identity
+      - required:
+        - header
+      - required:
+        - host
+      properties:
+        header:
+          description: >-
+            The value that the client sends in this header. If authentication can set the
+            header, this works like `identity`.
+          type: string
+        host:
+          const: true
+          description: The requested host, without its port.
+          type: boolean
+        identity:
+          description: >-
+            The value that authentication has set for this header. The client's own value
+            is never used.
+          type: string
+      type: object
     RuleTextMatch:
       additionalProperties: false
       description: >-
@@ -6586,6 +6646,43 @@ components:
       - rule
       - requestsPerSecond
       type: object
+    TenantEntry:
+      description: >-
+        The requests of a tenant that have ended in about the last minute. The counts
+        are lower bounds.
+      properties:
+        failed:
+          minimum: 0
+          type: integer
+        name:
+          description: Absent in the last entry, which sums up all other tenants.
+          type:
+          - string
+          - "null"
+        receivedBytes:
+          minimum: 0
+          type: integer
+        refused:
+          minimum: 0
+          type: integer
+        requests:
+          minimum: 0
+          type: integer
+        sentBytes:
+          minimum: 0
+          type: integer
+        targetTimeMs:
+          description: How long the requests were open at targets.
+          minimum: 0
+          type: integer
+      required:
+      - requests
+      - failed
+      - refused
+      - receivedBytes
+      - sentBytes
+      - targetTimeMs
+      type: object
     Tls:
       description: The state of the certificates for the hosts of a rule.
       properties:
@@ -6603,7 +6700,7 @@ components:
       description: A value shared by most requests with the same outcome on some node.
       properties:
         dimension:
-          description: "`status`, `path`, `target`, `replica`, `filter` or `network`."
+          description: Such as `status`, `path`, `target`, `replica`, `filter` or `network`.
           type: string
         outcome:
           type: string

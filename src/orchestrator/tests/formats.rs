@@ -28,6 +28,12 @@ const EXAMPLES: &[(u32, &str)] = &[
     (21, "filters: [{ dispatch: { by: { identity: a }, rules: { b: c } } }]"),
     (20, "TARGETS, internal: { from: [a] }"),
     (21, "TARGETS, internal: { from: [a] }, filters: [{ requestHeaders: { remove: [a] } }]"),
+    (20, "TARGETS, filters: [{ rateLimit: { rate: 1/s } }]"),
+    (21, "TARGETS, filters: [{ rateLimit: { inFlight: 1 } }]"),
+    (20, "TARGETS"),
+    (21, "TARGETS, filters: [{ tenant: { host: true } }]"),
+    (20, "targets: [{ pool: a, capacity: 1 }]"),
+    (21, "targets: [{ pool: a, capacity: 1 }], limits: { queue: 1s }"),
 ];
 
 fn parsed(data: &str) -> ParsedRule {
