@@ -382,6 +382,8 @@ FILTERS = {
     "cors, a request without Origin": rule_filter('{ cors: { origins: ["https://shop.example"] } }'),
     "rateLimit, one node": rule_filter("{ rateLimit: { rate: 1000000/s } }"),
     "rateLimit, the fleet": rule_filter("{ rateLimit: { rate: 1000000/s, scope: fleet } }"),
+    "rateLimit, inFlight": rule_filter("{ rateLimit: { inFlight: 1000 } }"),
+    "tenant, by host": rule_filter("{ tenant: { host: true } }"),
     "compression, a client without it": rule_filter("{ compression: {} }"),
     "errors, no error": rule_filter('{ errors: { pages: [{ statuses: ["5xx"], html: soon }] } }'),
     "responseHeaders, security": rule_filter(SECURITY),

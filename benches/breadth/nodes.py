@@ -109,6 +109,8 @@ def filters(setting: Setting, workload: Workload) -> list[Settings]:
         found.append({"rateLimit": {"rate": f"{RATE_LIMIT}/s"}})
     if workload.forward_auth:
         found.append({"forwardAuth": {"rule": "inner", "path": "/auth"}})
+    if workload.has_tenant:
+        found.append({"tenant": {"identity": CELL_HEADER}})
     if workload.dispatch:
         found.append({"dispatch": {"by": {workload.dispatch: CELL_HEADER}, "rules": {CELL: "inner"}}})
     if workload.target.asks_for_replay:

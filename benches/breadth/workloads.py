@@ -81,6 +81,8 @@ class Workload:
     rate_limit: bool = False
     # The rule or cluster is selected by this kind of value in CELL_HEADER: "header" or "identity".
     dispatch: str | None = None
+    # The authenticated CELL_HEADER also names the tenant.
+    has_tenant: bool = False
 
     # The remaining fields apply only to nodes.
     relay: bool = False
@@ -114,6 +116,7 @@ WORKLOADS = {
     "rate-limit": Workload(rate_limit=True),
     "dispatch": Workload(dispatch="header", headers=(f"{CELL_HEADER}: {CELL}",)),
     "dispatch-by-claim": Workload(jwt="RS256", dispatch="identity", peers=()),
+    "tenant": Workload(jwt="RS256", dispatch="identity", has_tenant=True, peers=()),
     "replay": Workload(target=Target.REPLAY, peers=("nginx",)),
     "replay-instance": Workload(target=Target.REPLAY_TO_INSTANCE, peers=()),
     # The cache key includes this header because of its name.

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn flood_of_names_hides_no_tenant_that_is_heavy_by_one_measure() {
+    fn heavy_tenants_survive_a_flood_of_names() {
         let mut table = TenantTable::default();
 
         for number in 0..20_000 {

@@ -81,7 +81,7 @@ fn locates_failing_node_region_or_path_until_recovery() {
 }
 
 #[test]
-fn failing_tenant_is_named_instead_of_the_node_that_it_uses() {
+fn failing_tenant_is_reported_instead_of_its_node() {
     let (text, _) = Fleet::of(3).run(20, |node, number| node == 0 && number % 10 == 7);
     assert_eq!(text, "only for tenant t7");
 }

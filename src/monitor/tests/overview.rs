@@ -570,7 +570,7 @@ fn overflow_to_standby_is_only_noted_after_ten_minutes() {
 }
 
 #[test]
-fn public_rule_shows_the_failures_of_its_cell_without_a_problem_of_its_own() {
+fn public_rule_shows_cell_failures_without_a_second_problem() {
     let (rules, mut traffic, id) =
         (shop(&[1]), FleetTraffic::default(), RuleId::parse("shop").unwrap());
     let mut delegated =
@@ -593,7 +593,7 @@ fn public_rule_shows_the_failures_of_its_cell_without_a_problem_of_its_own() {
 }
 
 #[test]
-fn unlisted_cell_is_named_instead_of_the_node_that_gets_its_clients() {
+fn unlisted_cell_is_reported_instead_of_its_node() {
     let (rules, mut traffic, id) =
         (shop(&[1]), FleetTraffic::default(), RuleId::parse("shop").unwrap());
     let location = |dimension, value: &str| FaultLocation {

@@ -91,7 +91,7 @@ pub struct LimitClient {
     name: String,
     /// Whether the name is the value of the limit's key, and not the client's address.
     is_key: bool,
-    /// Whether the name is also that of the request's tenant, and so is no secret.
+    /// Whether the name is also that of the request's tenant, and so is not a secret.
     is_tenant: bool,
 }
 

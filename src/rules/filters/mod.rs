@@ -103,7 +103,7 @@ pub(crate) fn read(
             findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));
         } else if kind.name == kinds::tenant::KIND.name && section.has("when") {
             let error = InvalidValue::new("tenant cannot be used with `when`");
-            let hint = "give the requests that name their tenant differently a rule of their own";
+            let hint = "use a separate rule for the requests that name their tenant differently";
             findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));
         } else if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));

@@ -205,7 +205,9 @@ mod tests {
         let wants = |tenant: Option<&str>| {
             filter.wants(200, &LogTextFields { tenant: tenant.map(str::as_bytes), ..texts("a") })
         };
-        assert_eq!([Some("acme"), Some("ACME"), None].map(wants), [true, false, false]);
+        assert!(wants(Some("acme")));
+        assert!(!wants(Some("ACME")));
+        assert!(!wants(None));
     }
 
     #[test]

@@ -65,7 +65,7 @@ mod tests {
 
         let permits = [(); 3].map(|()| open.open(client, 2));
 
-        assert_eq!(permits.each_ref().map(Option::is_some), [true, true, false]);
+        assert!(matches!(permits, [Some(_), Some(_), None]));
         drop(permits);
         assert!(open.shard(client).locked().is_empty());
     }

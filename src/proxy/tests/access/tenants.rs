@@ -84,7 +84,7 @@ fn host_names_the_tenant_in_one_spelling() {
 }
 
 #[test]
-fn refusal_names_its_limit_and_hides_only_a_key_that_is_not_the_tenant() {
+fn refusal_names_its_limit_without_revealing_a_key() {
     let origin = Origin::start(ok);
     for (key, client) in [("x-org", "acme"), ("x-key", "sha256:2bb80d53")] {
         let limit = json!({ "rateLimit": { "rate": "1/day", "key": { "header": key } } });

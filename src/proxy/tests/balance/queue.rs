@@ -1,4 +1,4 @@
-//! `limits.queue` and `rateLimit.inFlight`: who waits, who goes next and who is refused.
+//! `limits.queue` and `rateLimit.inFlight`: which requests wait, go next or are refused.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -64,7 +64,7 @@ fn free_slot_goes_to_the_tenant_with_the_fewest_open_requests() {
 }
 
 #[test]
-fn request_that_waits_too_long_is_never_sent_and_fails_only_if_its_tenant_has_no_slot() {
+fn queue_timeout_is_a_failure_only_for_a_tenant_without_a_slot() {
     let origin = Origin::start(silent);
     let logged = Logged::start(queued(&[origin.address], "50ms"));
     let _open = send(&logged.proxy, "noisy");

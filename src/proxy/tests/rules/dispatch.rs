@@ -122,7 +122,7 @@ fn identity_selects_the_cell_whatever_the_client_sends() {
 }
 
 #[test]
-fn samples_have_the_unlisted_cell_beside_the_dispatched_requests() {
+fn samples_have_the_unlisted_cell_and_the_dispatched_requests() {
     let dispatch = |value: &str| {
         let by = json!({ "identity": "remote-user" });
         [
