@@ -165,6 +165,11 @@ fn shorten(outcomes: &mut proto::OutcomeSummary) -> bool {
     outcomes.other_attempts.truncate(outcomes.other_attempts.len() * 3 / 4);
     outcomes.tenants.truncate(outcomes.tenants.len() * 3 / 4);
     outcomes.rules.truncate(MAX_LISTED.max(outcomes.rules.len() * 3 / 4));
+
+    // The delegated requests are only for display, so they give way before the outcomes do.
+    if outcomes.encoded_len() == before {
+        outcomes.rules.iter_mut().for_each(|rule| rule.delegated = None);
+    }
     outcomes.encoded_len() < before
 }
 

@@ -308,8 +308,10 @@ fn request_outcomes_are_delivered_even_with_full_summary() {
     let at_neighbour = decode(&encode(&summary)).unwrap();
 
     assert!(sent.encoded_len() > SUMMARY_BYTES && read(&sent).is_ok());
-    assert_eq!(at_neighbour.details, summary.details);
-    assert!(at_neighbour.outcomes().eq(summary.outcomes()));
+    let details = NodeDetails { tenants: TenantTable::default(), ..full_details() };
+    assert_eq!(at_neighbour.details, Some(details));
+    let outcomes = RuleOutcomes { delegated: None, ..rule_outcomes() };
+    assert!(at_neighbour.outcomes().eq(summary.outcomes().map(|(id, _)| (id, &outcomes))));
 }
 
 #[test]
