@@ -63,6 +63,7 @@ impl QueuePlace {
     }
 
     /// Records whether a target counts the admitted request among its open ones.
+    #[inline(never)]
     pub(super) fn set_placed(&self, is_placed: bool) {
         let mut requests = self.queue.shared.requests.locked();
         requests.set_placed(&self.ticket, is_placed);

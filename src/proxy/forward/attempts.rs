@@ -40,8 +40,9 @@ pub(crate) async fn forward(
     let mut now = recorder.begun_at();
     let buffer_size = route.payload.policy.buffering.request;
     if !body.is_end_stream() && body.copy().is_none() && !recorder.is_limit_reached() {
+        let size = buffer_size.or_else(|| queue::read_ahead(exchange, &body));
         // The future is boxed because most requests have no body.
-        body = Box::pin(buffer_body(body, exchange, buffer_size)).await?;
+        body = Box::pin(buffer_body(body, exchange, size)).await?;
         now = worker.clock.now();
     }
     if let Some(replaying) = &exchange.replaying {

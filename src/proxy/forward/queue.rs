@@ -4,13 +4,32 @@
 
 use std::time::Duration;
 
+use http::Version;
+use http_body::Body;
 use tokio::time::Instant;
 
 use crate::exchange::Exchange;
 use crate::exchange::queue_place::{QueuePlace, has_room};
 use crate::forward::target_wait::{WaitingGuard, wait_until, with_present_targets};
-use crate::transport::bodies::body::BodyProgress;
+use crate::routes::active::{ActiveRule, Upstream};
+use crate::transport::bodies::body::{BodyProgress, RequestBody};
 use crate::transport::failure::RequestFailure;
+
+/// The largest send buffer of a Linux socket, by default. A client cannot finish writing a much
+/// larger body unless the node reads it.
+const READ_AHEAD_BYTES: u64 = 4 << 20;
+
+/// How much of its body a request buffers because it is about to wait.
+///
+/// An HTTP/1 client that gives up closes its connection, and that close is stuck behind the unread
+/// part of the body. The request would then be delivered although its client has seen a failure. A
+/// body without a length is not read, because its client may be waiting for a response.
+pub(super) fn read_ahead(exchange: &Exchange, body: &RequestBody) -> Option<u64> {
+    let hides_close =
+        exchange.parts.version < Version::HTTP_2 && body.size_hint().exact().is_some();
+    (hides_close && !has_room(&exchange.worker, exchange.route.as_ref()?))
+        .then_some(READ_AHEAD_BYTES)
+}
 
 /// Gets the request a slot at the targets of its rule, and waits for up to `limit` for one. After a
 /// wait, the request has the rule's current targets.
@@ -33,13 +52,10 @@ pub(super) async fn take_slot(
         exchange.client.activity.has_awaited_target.set(true);
 
         let turn = async { (&mut turn).await.or(Err(RequestFailure::QueueFull)) };
-        if wait_until(deadline(exchange, limit), exchange, progress, turn).await.is_none() {
-            let is_served = place.is_tenant_served();
-            return Err(if is_served {
-                RequestFailure::FairShare
-            } else {
-                RequestFailure::QueueFull
-            });
+        let deadline = deadline(exchange, limit);
+        let admitted = wait_until(deadline, exchange, progress, turn).await;
+        if admitted.is_none() || Instant::now() >= deadline {
+            return Err(refusal(&place, &route.payload));
         }
     }
 
@@ -52,6 +68,19 @@ pub(super) async fn take_slot(
         exchange.restart_timeouts();
     }
     Ok(())
+}
+
+/// Why a request has got no slot. Its tenant is not to blame if the targets fail anyway.
+fn refusal(place: &QueuePlace, rule: &ActiveRule) -> RequestFailure {
+    let cells = rule.cells();
+    let works =
+        |it: &Upstream| it.weight > 0 && !it.is_down() && !cells.of(&it.known.cell).is_failing();
+
+    if place.is_tenant_served() && rule.upstreams.iter().any(works) {
+        RequestFailure::FairShare
+    } else {
+        RequestFailure::QueueFull
+    }
 }
 
 /// The end of the wait, which `timeouts.total` and a caller's `grpc-timeout` can bring forward.

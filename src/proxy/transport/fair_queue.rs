@@ -60,10 +60,11 @@ impl<W> FairQueue<W> {
         self.waiting == 0 && free > self.unplaced.len()
     }
 
-    /// Whether the request has a tenant, and that tenant has an open request.
+    /// Whether the request has a tenant, and that tenant has another open request.
     pub(crate) fn is_tenant_served(&self, ticket: &Ticket) -> bool {
         let requests = self.tenants.get(&ticket.tenant);
-        ticket.tenant.is_some() && requests.is_some_and(|it| !it.open.is_empty())
+        ticket.tenant.is_some()
+            && requests.is_some_and(|it| it.open.iter().any(|open| *open != ticket.number))
     }
 
     /// Adds a waiting request.

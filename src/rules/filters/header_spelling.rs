@@ -16,6 +16,12 @@ pub fn is_misread_as(name: &str, other: &str) -> bool {
     is_read_as(name, other) && name != other
 }
 
+/// Whether the name suggests an API key, as `x-api-key`, `apikey` and `private-token` do.
+#[inline]
+pub fn may_hold_api_key(name: &str) -> bool {
+    name.ends_with("key") || name.ends_with("token")
+}
+
 /// The spelling that all names share which an application may treat as this header.
 pub fn common_spelling(name: &str) -> String {
     name.replace(|character: char| !character.is_ascii_alphanumeric(), "-")

@@ -101,7 +101,7 @@ pub(crate) fn read(
                 InvalidValue::new(format!("{} cannot be used in a site or with `when`", kind.name));
             let hint = "add the filter to the rule that defines the targets, without `when`";
             findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));
-        } else if kind.name == kinds::tenant::KIND.name && section.has("when") {
+        } else if kind.name == "tenant" && section.has("when") {
             let error = InvalidValue::new("tenant cannot be used with `when`");
             let hint = "use a separate rule for the requests that name their tenant differently";
             findings.add(&section.at, error.code(ProblemCode::Conflict).hint(hint));

@@ -10,15 +10,13 @@ use http::header::{
     ACCEPT_ENCODING, ACCEPT_LANGUAGE, AUTHORIZATION, CONTENT_ENCODING, COOKIE, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
+use tradewind_rules::filters::header_spelling::may_hold_api_key;
 
 use super::fields::{members, split_list};
 use super::unstored::Unstored;
 
 /// Maximum header names in one `Vary`. Each cache hit reads all of these headers.
 const MAX_NAMES: usize = 32;
-/// The endings of the names of headers that may hold an API key, such as `X-Api-Key`, `apikey` and
-/// `Private-Token`.
-const KEY_ENDINGS: [&str; 2] = ["key", "token"];
 /// The codings that `reduce_accept_encoding` keeps. In a bit set of codings, bit `n` is entry `n`.
 const CODINGS: [&str; 3] = ["zstd", "br", "gzip"];
 /// The `Accept-Encoding` value for each bit set of `CODINGS`.
@@ -106,7 +104,7 @@ impl Variant {
 
 /// The names of the request headers that may hold an API key, in any order.
 pub fn api_key_names(request: &HeaderMap) -> impl Iterator<Item = &HeaderName> {
-    request.keys().filter(|name| KEY_ENDINGS.iter().any(|it| name.as_str().ends_with(it)))
+    request.keys().filter(|name| may_hold_api_key(name.as_str()))
 }
 
 /// Reduces `Accept-Encoding` to zstd, br and gzip without weights, so that the many spellings of

@@ -22,6 +22,7 @@ impl RequestRecorder {
     }
 
     /// Passes the request's slot on, if it has one.
+    #[inline]
     pub(crate) fn leave_queue(&self) {
         self.slot.take();
     }

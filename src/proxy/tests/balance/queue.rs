@@ -86,17 +86,39 @@ fn queue_timeout_is_a_failure_only_for_a_tenant_without_a_slot() {
 }
 
 #[test]
+fn tenant_is_not_blamed_for_a_target_that_fails() {
+    fn fails_first(head: &str, stream: &mut TcpStream) -> bool {
+        let failed = b"HTTP/1.1 503 Unavailable\r\ncontent-length: 0\r\n\r\n";
+        field(head, "x-org") != Some("first") || stream.write_all(failed).is_ok()
+    }
+    let origin = Origin::start(fails_first);
+    let logged = Logged::start(queued(&[origin.address], "50ms"));
+    assert_eq!(status(&head(&mut send(&logged.proxy, "first"))), 503);
+    logged.take_lines(1);
+    let _open = send(&logged.proxy, "acme");
+    while field(&origin.next().1, "x-org") != Some("acme") {}
+
+    assert_eq!(status(&head(&mut send(&logged.proxy, "acme"))), 503);
+
+    assert_eq!(logged.take_lines(1)[0]["refusal"], "concurrency_limit");
+}
+
+#[test]
 fn request_of_a_departed_client_is_never_sent() {
     let origin = Origin::start(silent);
     let proxy = TestProxy::start(queued(&[origin.address], "1m"));
     let open = send(&proxy, "first");
     origin.next();
-    let mut departed = proxy.client();
-    departed.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\nhi").unwrap();
-    until_waiting(&proxy, 1);
 
-    drop(departed);
-    until_waiting(&proxy, 0);
+    for length in [2, 160_000] {
+        let mut departed = proxy.client();
+        let body = "x".repeat(length);
+        write!(departed, "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n{body}")
+            .unwrap();
+        until_waiting(&proxy, 1);
+        drop(departed);
+        until_waiting(&proxy, 0);
+    }
     drop(open);
 
     let _last = send(&proxy, "last");

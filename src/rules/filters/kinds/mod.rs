@@ -24,7 +24,7 @@ pub(super) mod response_headers;
 pub mod rewrite;
 pub mod target_tls;
 pub mod tcp;
-pub(super) mod tenant;
+mod tenant;
 
 pub(crate) mod authorities;
 pub(super) mod header_edits;

@@ -6,6 +6,7 @@ use http::header::{AUTHORIZATION, COOKIE, PROXY_AUTHORIZATION};
 use tradewind_model::rule::Filter;
 
 use crate::filters::active::Activation;
+use crate::filters::header_spelling::may_hold_api_key;
 use crate::filters::request_key::{HeaderKey, TenantKey};
 use crate::filters::{
     AllowedIn, FilterEffect, FilterKind, Inheritance, KeptBySync, ReadContext, WithPassthrough,
@@ -39,9 +40,10 @@ fn read(
     }
 
     let key = HeaderKey::read(settings, field, findings)?;
-    if [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE].contains(key.header()) {
+    let is_api_key = matches!(&key, HeaderKey::Header(name) if may_hold_api_key(name.as_str()));
+    if is_api_key || [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE].contains(key.header()) {
         let error =
-            InvalidValue::new("holds credentials, and all readers see the names of tenants");
+            InvalidValue::new("may hold credentials, and all readers see the names of tenants");
         let hint = "let authentication copy the tenant to another header, and use `identity`";
         findings.add(&settings.pointer_to(field), error.hint(hint));
     }
@@ -71,6 +73,7 @@ mod tests {
             ("tenant: {}", "/tenant"),
             ("tenant: { host: false }", "/tenant"),
             ("tenant: { header: Authorization }", "/tenant/header"),
+            ("tenant: { header: x-api-key }", "/tenant/header"),
             ("tenant: { identity: cookie }", "/tenant/identity"),
             ("tenant: { host: true }, when: [{ methods: [GET] }]", ""),
         ] {
