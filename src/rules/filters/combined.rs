@@ -62,7 +62,7 @@ impl ActiveFilters {
             headers_of_host: Vec::new(),
             delegation: rule.and_then(|rule| rule.delegation.clone()),
             limits: most_specific_first(answering, |filters| &filters.limits),
-            tenant: most_specific_first(answering, |filters| &filters.tenant),
+            tenant: most_specific_first(&levels, |filters| &filters.tenant),
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
             abort: most_specific_first(&levels, |filters| &filters.abort),
             mirrors: most_specific_first(&levels, |filters| &filters.mirrors),

@@ -60,7 +60,9 @@ fn every_rule_field_is_validated_and_stored() {
     // The same holds for a TCP rule that terminates TLS.
     let tcp = serde_json::json!({
         "match": { "ports": ["db"], "hosts": ["db.example"] },
-        "filters": [{ "tcp": { "terminateTls": true, "alpn": ["postgresql"], "startTls": "postgres" } }],
+        "filters": [{ "tcp": {
+            "terminateTls": true, "alpn": ["postgresql"], "startTls": "postgres", "proxyProtocol": true,
+        } }],
         "targets": [{ "url": "tcp://10.0.0.1:5432" }],
     });
     given_fields(rule_data(), &stored_tree(&read(&tcp).data).unwrap(), &mut found);

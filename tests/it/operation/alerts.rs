@@ -78,7 +78,9 @@ fn every_error_kind_fires_one_alert_unless_silenced() {
     assert!(kinds.len() > 40, "{kinds:?}");
     let mut tests = String::new();
     for kind in kinds {
-        let named = released().find(|it| it[2].split(' ').any(|it| it == kind));
+        // An unlisted cell fails requests, and so has the alert of any failing rule.
+        let alerting_kind = if kind == "unlisted_cell" { "rule_fails" } else { kind };
+        let named = released().find(|it| it[2].split(' ').any(|it| it == alerting_kind));
         let alert = format!("Tradewind{}", named.map_or("Problem", |it| it[0]));
         for (is_silenced, expected) in [(false, &*alert), (true, "")] {
             let mut input = fleet(2, kind, "error", is_silenced);

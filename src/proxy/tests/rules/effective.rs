@@ -40,6 +40,7 @@ fn example(kind: &str, rng: &mut ChaCha8Rng) -> Value {
         "forwardAuth" => json!({ "rule": "auth", "path": "/" }),
         "jwt" => json!({ "keysFile": "keys", "issuer": "a", "audience": ["a"] }),
         "mirror" => json!({ "rule": "copy" }),
+        "tenant" => json!({ "host": true }),
         "dispatch" => json!({ "by": { "header": "x-cell" }, "rules": { "eu": "cell" } }),
         "abort" => json!({ "percent": "1%" }),
         "groupHeaders" => json!({ "group": "canary", "remove": [header()] }),
@@ -169,6 +170,7 @@ fn running(filters: &ActiveFilters, levels: &[SettingsLevel], path: &str) -> Vec
         applying(&filters.answer, input).filter(|it| entry(it)["cors"].is_null()).collect();
     sources.extend(applying(&filters.limits, input));
     sources.extend(applying(&filters.auth, input));
+    sources.extend(applying(&filters.tenant, input).next());
     sources.extend(applying(&filters.errors, input));
     sources.extend(applying(&filters.cors, input).next());
     sources.extend(applying(&filters.compression, input).next());
