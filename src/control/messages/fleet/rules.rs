@@ -54,7 +54,7 @@ pub(super) fn rules(
         .flat_map(|it| it.rules().into_iter().chain(&it.public_rules))
         .collect();
     let mut rows: Vec<(&RuleId, &(Version, std::sync::Arc<Rule>))> = facts.rules.iter().collect();
-    rows.sort_by_key(|(id, _)| {
+    rows.sort_by_cached_key(|(id, _)| {
         let answered = sums.get(id).map_or(0, |sums| sums.requests.answered);
         let answered = refusals.sites.get(id).map_or(answered, |site| site.answered);
         let failed = sums.get(id).map_or(0, |sums| sums.of_clients().0.failed);
