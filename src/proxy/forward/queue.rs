@@ -73,8 +73,7 @@ pub(super) async fn take_slot(
 /// Why a request has got no slot. Its tenant is not to blame if the targets fail anyway.
 fn refusal(place: &QueuePlace, rule: &ActiveRule) -> RequestFailure {
     let cells = rule.cells();
-    let works =
-        |it: &Upstream| it.weight > 0 && !it.is_down() && !cells.of(&it.known.cell).is_failing();
+    let works = |it: &Upstream| it.weight > 0 && it.is_working(&cells);
 
     if place.is_tenant_served() && rule.upstreams.iter().any(works) {
         RequestFailure::FairShare

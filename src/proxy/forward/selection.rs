@@ -75,8 +75,7 @@ pub(super) fn first_target(
 
     let is_available = |index: &usize| {
         let Some(upstream) = route.payload.upstreams.get(*index) else { return false };
-        let cells = route.payload.cells();
-        !upstream.is_down() && !cells.of(&upstream.known.cell).is_failing()
+        upstream.is_working(&route.payload.cells())
     };
     if let Some(preferred) = exchange.preferred_target.get().filter(is_available) {
         return Some(preferred);

@@ -511,6 +511,11 @@ impl Upstream {
         candidate
     }
 
+    /// Whether the target is up, and the last attempt of the rule that owns `cells` has not failed.
+    pub(crate) fn is_working(&self, cells: &RuleCells) -> bool {
+        !self.is_down() && !cells.of(&self.known.cell).is_failing()
+    }
+
     /// The target's availability for the rule that owns `cells`, such as down or ejected.
     pub fn availability(&self, cells: &RuleCells, now: Moment) -> Availability {
         Candidate { down: self.is_down(), ..Candidate::seen_by(cells, &self.known.cell) }

@@ -126,9 +126,15 @@ impl RateLimiter {
         client: &LimitClient,
         wait: Duration,
     ) -> Result<(), ReachedLimit<'l>> {
+        let client = self.count_refusal(limit, client);
+        if limit.is_dry_run { Ok(()) } else { Err(ReachedLimit { limit, client, wait }) }
+    }
+
+    /// Counts a request over a limit, and returns the client's name as reports show it.
+    fn count_refusal(&self, limit: &ActiveLimit, client: &LimitClient) -> String {
         let client = limit.reported(client);
         self.refusals().count(limit, &client);
-        if limit.is_dry_run { Ok(()) } else { Err(ReachedLimit { limit, client, wait }) }
+        client
     }
 
     /// Admits a request that has several buckets, which are locked together.
@@ -166,8 +172,7 @@ impl RateLimiter {
         let mut refused: Vec<_> = charges.iter().filter(|charge| charge.wait.is_some()).collect();
         refused.dedup_by_key(|charge| (&charge.limit.rule, charge.limit.is_dry_run));
         for charge in refused {
-            let client = charge.limit.reported(&charge.client);
-            self.refusals().count(charge.limit, &client);
+            self.count_refusal(charge.limit, &charge.client);
         }
 
         let Some((LimitCharge { limit, client, .. }, wait)) = refusal else { return Ok(()) };
